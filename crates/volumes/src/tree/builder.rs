@@ -2,7 +2,7 @@
 
 use super::{
     entry::{apply_attributes, times_of},
-    ids::{take_origins, to_host_id, to_host_ids},
+    ids::{IdSource, take_origins, to_host_id, to_host_ids},
 };
 use crate::error::{Result, refused};
 use std::{
@@ -31,6 +31,7 @@ const DIRECTORY_MODE: u32 = 0o755;
 pub struct TreeBuilder {
     root: Directory,
     ids: IdMapping,
+    id_source: IdSource,
     accepts_host_ids: bool,
 }
 
@@ -41,7 +42,12 @@ impl TreeBuilder {
         parent.remove_tree(&name)?;
 
         let root = create_directory(parent, name.as_ref())?;
-        Ok(Self { root, ids: IdMapping::default(), accepts_host_ids: true })
+        Ok(Self {
+            root,
+            ids: IdMapping::default(),
+            id_source: IdSource::Saved,
+            accepts_host_ids: true,
+        })
     }
 
     /// Builds the tree for containers with this user namespace. An entry with an id beyond its
@@ -52,6 +58,11 @@ impl TreeBuilder {
         Ok(tree)
     }
 
+    /// The entries come from another node, and not from an archive or a backup.
+    pub(crate) fn for_move(self) -> Self {
+        Self { id_source: IdSource::Node, ..self }
+    }
+
     /// A container writes the archive of a dump, and must not create a file of the host's root.
     pub(crate) fn without_host_ids(self) -> Self {
         Self { accepts_host_ids: false, ..self }
@@ -59,8 +70,8 @@ impl TreeBuilder {
 
     /// Takes the ids of the container.
     pub(crate) fn set_owner(&self, directory: &Directory, uid: u32, gid: u32) -> Result {
-        let uid = to_host_id(&self.ids, IdKind::User, uid)?;
-        let gid = to_host_id(&self.ids, IdKind::Group, gid)?;
+        let uid = to_host_id(&self.ids, self.id_source, IdKind::User, uid)?;
+        let gid = to_host_id(&self.ids, self.id_source, IdKind::Group, gid)?;
         Ok(Inode::of_directory(directory)?.set_owner(Some(uid), Some(gid))?)
     }
 
@@ -129,7 +140,8 @@ impl TreeBuilder {
         if !self.accepts_host_ids {
             take_origins(&mut attributes);
         }
-        to_host_ids(&self.ids, &mut attributes).map_err(|error| error.at(&entry.path))?;
+        to_host_ids(&self.ids, self.id_source, &mut attributes)
+            .map_err(|error| error.at(&entry.path))?;
 
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, create);
         inode

@@ -32,6 +32,15 @@ const CAPABILITY_2_BYTES: usize = 20;
 
 type Translator<'a> = dyn FnMut(IdKind, u32) -> Result<u32> + 'a;
 
+/// Says what an arriving id such as 100999 means on a node whose range begins at 100000.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IdSource {
+    /// An archive or a backup may be of release 0.2.0, which has saved the ids of the host.
+    Saved,
+    /// In a move the id is the container's, and beyond the range.
+    Node,
+}
+
 /// Prepares the description of a local file for another node, an archive or a backup.
 pub(crate) fn to_container_ids(ids: &IdMapping, entry: &mut Entry) -> Result {
     if ids.is_identity() {
@@ -53,7 +62,11 @@ pub(crate) fn to_container_ids(ids: &IdMapping, entry: &mut Entry) -> Result {
 }
 
 /// Prepares the attributes of an arriving entry for a local file.
-pub(super) fn to_host_ids(ids: &IdMapping, attributes: &mut Attributes) -> Result {
+pub(super) fn to_host_ids(
+    ids: &IdMapping,
+    source: IdSource,
+    attributes: &mut Attributes,
+) -> Result {
     let mut origins = take_origins(attributes).into_iter();
     if ids.is_identity() {
         return Ok(());
@@ -61,7 +74,7 @@ pub(super) fn to_host_ids(ids: &IdMapping, attributes: &mut Attributes) -> Resul
 
     translate_ids(attributes, &mut |kind, id| match origins.next() {
         Some(OF_HOST) => Ok(id),
-        _ => to_host_id(ids, kind, id),
+        _ => to_host_id(ids, source, kind, id),
     })
 }
 
@@ -70,11 +83,11 @@ pub(super) fn take_origins(attributes: &mut Attributes) -> Vec<u8> {
     attributes.xattrs.remove(Bytes::new(ORIGINS_XATTR)).unwrap_or_default().into_vec()
 }
 
-pub(super) fn to_host_id(ids: &IdMapping, kind: IdKind, id: u32) -> Result<u32> {
+pub(super) fn to_host_id(ids: &IdMapping, source: IdSource, kind: IdKind, id: u32) -> Result<u32> {
     match ids.to_host(kind, id) {
         Ok(host_id) => Ok(host_id),
         // Release 0.2.0 has saved the ids of the host, and this node has the same range.
-        Err(_) if ids.to_container(kind, id).is_some() => Ok(id),
+        Err(_) if source == IdSource::Saved && ids.to_container(kind, id).is_some() => Ok(id),
         Err(error) => Err(refused(error.to_string())),
     }
 }
@@ -150,7 +163,7 @@ mod tests {
     fn carry(attributes: Attributes, from: &IdMapping, to: &IdMapping) -> Result<Attributes> {
         let mut entry = Entry { path: ByteBuf::from("file"), kind: Kind::File, attributes };
         to_container_ids(from, &mut entry)?;
-        to_host_ids(to, &mut entry.attributes)?;
+        to_host_ids(to, IdSource::Saved, &mut entry.attributes)?;
         Ok(entry.attributes)
     }
 
@@ -180,6 +193,15 @@ mod tests {
 
         assert_eq!(mixed.unwrap(), attributes(0, 200_000, 0));
         assert_eq!(of_host.unwrap(), attributes(999, 70, 0));
+    }
+
+    #[test]
+    fn a_move_takes_no_large_id_for_an_untranslated_one() {
+        let mut arrived = attributes(100_999, 70, 0);
+
+        let result = to_host_ids(&remapped(100_000), IdSource::Node, &mut arrived);
+
+        assert_refused(result, "the user 100999 is beyond the range");
     }
 
     #[test]
