@@ -1,6 +1,7 @@
 //! Names what a single creation or update does to local data. The plan of a stack does so for all
 //! its services together.
 
+use crate::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_deploy::count_tasks;
@@ -24,6 +25,41 @@ pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<
     })
 }
 
+/// Refuses a new scheduled job whose volumes lead to no single node, because `docker stack deploy`
+/// prints no warning of a creation. A missing label or resource stays a warning.
+pub(super) fn check_new_job(state: &State, id: ServiceId, changes: &[Change]) -> ApiResult<()> {
+    let created = changes.iter().find_map(|change| {
+        if let Change::Put { object, .. } = change { object.as_service() } else { None }
+    });
+    let Some(job) = created else { return Ok(()) };
+    if job.schedule.is_none() || !group_claims(state, job).any(DataClaim::has_home) {
+        return Ok(());
+    }
+
+    let forecast = preview_placement(&apply_changes(state, changes), &[id]);
+    let blocked = forecast.lasting_failures().next();
+    match blocked {
+        Some((failure, LastingObstacle::DataOnSeveralNodes)) => {
+            let line = describe_blocked_job(&job.current.spec.name, &failure.reason);
+            Err(ApiError::failed_precondition(line))
+        }
+        Some((_, LastingObstacle::NoMatchingNode)) | None => Ok(()),
+    }
+}
+
+fn apply_changes(state: &State, changes: &[Change]) -> State {
+    let mut after = state.clone();
+    after.apply(
+        state.applied() + 1,
+        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
+    );
+    after
+}
+
+fn describe_blocked_job(name: &str, reason: &str) -> String {
+    format!("the scheduled job {name} could never run: {reason}")
+}
+
 /// Adds one line to `warning` for each consequence of the changes.
 pub(super) fn add_data_warnings(
     warning: Option<String>,
@@ -45,12 +81,7 @@ pub(super) fn add_data_warnings(
         return warning;
     }
 
-    let mut after = state.clone();
-    after.apply(
-        state.applied() + 1,
-        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
-    );
-
+    let after = apply_changes(state, changes);
     let forecast = describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line);
     let of_jobs = describe_blocked_jobs(&after, id);
     let lines = Vec::from_iter(warning.into_iter().chain(forecast).chain(of_jobs));
@@ -78,13 +109,12 @@ fn describe_blocked_jobs(after: &State, id: ServiceId) -> Vec<String> {
 
     let forecast = preview_placement(after, &previewed);
     let mut lines = Vec::new();
-    for failure in forecast.failures.iter().filter(|failure| failure.service != id) {
-        let obstacle = forecast.unplaceable.get(&failure.service);
-        if obstacle == Some(&LastingObstacle::DataOnSeveralNodes)
+    for (failure, obstacle) in forecast.lasting_failures() {
+        if failure.service != id
+            && obstacle == LastingObstacle::DataOnSeveralNodes
             && let Some(job) = after.service(failure.service)
         {
-            let name = &job.current.spec.name;
-            lines.push(format!("the scheduled job {name} could never run: {}", failure.reason));
+            lines.push(describe_blocked_job(&job.current.spec.name, &failure.reason));
         }
     }
     lines

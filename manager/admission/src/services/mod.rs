@@ -18,7 +18,7 @@ use crate::{
     stack_policy::restriction_warning,
     status::ApiResult,
 };
-use data_warnings::{add_data_warnings, describe_second_writer};
+use data_warnings::{add_data_warnings, check_new_job, describe_second_writer};
 use std::sync::Arc;
 use swarm_access::{
     Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec,
@@ -153,6 +153,7 @@ impl StatefulSteps for CreateService {
 
         // The plan of a stack has the data warnings for all its services.
         let warning = if self.step.is_none() {
+            check_new_job(state, id, &changes)?;
             add_data_warnings(warning, state, id, &changes)
         } else {
             warning

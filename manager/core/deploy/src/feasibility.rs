@@ -10,10 +10,11 @@ use crate::order::{DependencyGraph, sort_topologically};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
     accounting::{resolve_partners, resolve_rivals},
+    commands::remove_service,
     scheduler::{LastingObstacle, preview_placement},
 };
-use swarm_state::{Service, State};
-use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
+use swarm_state::{Batch, Service, State};
+use swarm_types::{Actor, ServiceId, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
@@ -69,18 +70,30 @@ impl PlannedStack<'_> {
         }
 
         let ids = Vec::from_iter(self.services.iter().map(|(service, _)| service.id));
-        let forecast = preview_placement(self.after, &ids);
+        let forecast = preview_placement(&self.apply_prune(), &ids);
 
         let mut found = Vec::new();
-        for failure in forecast.failures {
+        for (failure, obstacle) in forecast.lasting_failures() {
             let Some(job) = self.after.service(failure.service) else { continue };
-            let Some(obstacle) = forecast.unplaceable.get(&job.id) else { continue };
-            if self.should_refuse_job(job, *obstacle) {
-                let reason = failure.reason;
+            if self.should_refuse_job(job, obstacle) {
+                let reason = failure.reason.clone();
                 found.push(Infeasibility::JobWithoutNode { job: name_of(job), reason });
             }
         }
         found
+    }
+
+    /// A pruned service frees its nodes and its host ports for a job.
+    fn apply_prune(&self) -> State {
+        let pruned = self.pruned.iter().filter_map(|id| self.after.service(*id));
+        let changes = Vec::from_iter(pruned.flat_map(|service| remove_service(service)));
+
+        let mut state = self.after.clone();
+        if !changes.is_empty() {
+            let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
+            state.apply(self.after.applied() + 1, vec![batch]);
+        }
+        state
     }
 
     fn should_refuse_job(&self, service: &Service, obstacle: LastingObstacle) -> bool {

@@ -228,6 +228,42 @@ async fn new_replicas_warn_of_the_scheduled_job_that_they_block() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_scheduled_job_is_not_created_for_the_volume_of_several_replicas() {
+    let (world, _) = shop().await;
+    let file = "volumes: {data: {}}
+services:
+  db: {image: db, volumes: ['data:/data'], deploy: {replicas: 2, labels: {swarm.volume.sticky: 'true'}}}";
+    let admin = Client::admin(&world);
+    allowed(admin.post(DEPLOY, &request_of(&admin, file).await).await);
+    settle(&world).await;
+
+    let mounts = json!([{"Type": "volume", "Source": "shop_data", "Target": "/data"}]);
+    let job = with_container(spec("backup"), "Mounts", mounts);
+    let job = with(job, "/Mode", json!({"ReplicatedJob": {}}));
+    let job = with(job, "/Labels/swarm.schedule", json!("@daily"));
+    let (status, body) = world.post("/services/create", &job).await;
+
+    assert_eq!(status, StatusCode::BAD_REQUEST, "{body}");
+    assert!(body.to_string().contains("could never run: volume shop_data is on 2"), "{body}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_job_is_refused_if_a_global_service_holds_its_port_on_each_node() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file = "services:
+  report: {image: job, ports: [{target: 80, published: 8099, mode: host}], deploy: {mode: replicated-job, labels: {swarm.schedule: '@daily'}}}
+  other: {image: x, ports: [{target: 80, published: 8099, mode: host}], deploy: {OTHER}}";
+
+    for (other, refusal) in [
+        ("mode: global", "could never run"),
+        ("mode: global, placement: {constraints: [node.role==manager]}", ""),
+    ] {
+        expect_refusal(&admin, &file.replace("OTHER", other), refusal).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scheduled_job_is_refused_if_another_service_excludes_it_for_good() {
     let (world, _) = shop().await;
     let admin = Client::admin(&world);

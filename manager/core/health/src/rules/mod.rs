@@ -4,6 +4,7 @@ mod alerts;
 mod backup_files;
 mod backup_owner;
 mod backups;
+mod blocked_jobs;
 mod crashes;
 mod data;
 mod deployment;
@@ -45,6 +46,7 @@ const RULES: &[(&str, Rule)] = &[
     (Finding::TASKS, Rule::Service(crashes::check_repeated_failures)),
     ("members", Rule::Service(quorum::check_held_stops)),
     ("schedule", Rule::Service(workloads::check_last_run)),
+    ("schedule", Rule::Cluster(blocked_jobs::check_placement)),
     ("sidecar", Rule::Service(workloads::check_primary)),
     ("primary", Rule::Service(primary::check_claims)),
     ("primary", Rule::Service(primary::check_vacancy)),

@@ -23,7 +23,7 @@ use swarm_types::{
 };
 
 /// `docker stack deploy` creates services in any order, and needs less time for all of them.
-const REFERENCE_GRACE: Duration = Duration::from_secs(30);
+pub(super) const REFERENCE_GRACE: Duration = Duration::from_secs(30);
 /// A failed move harms nothing, so it is a problem only until its author has had time to notice.
 const FAILED_MOVE_NOTICE: Duration = Duration::from_secs(15 * 60);
 /// The data of a move gets no backup, and the move has one of a few slots. So a long copy is a

@@ -4,7 +4,8 @@ use crate::world::{DAY, START, World, at, container_of};
 use std::sync::Arc;
 use swarm_state::{CurrentVersion, Object, PayloadVersion, VersionContent};
 use swarm_types::{
-    Finding, PayloadSpec, PayloadVersionId, Secret, SecretId, SecretReference, TaskState, Version,
+    Finding, NodeState, PayloadSpec, PayloadVersionId, Secret, SecretId, SecretReference,
+    TaskState, Version,
     routes::RouteStatus,
     schedule::{Run, RunState},
 };
@@ -26,6 +27,25 @@ fn only_the_last_run_of_a_schedule_counts() {
         world.put(Object::Service(job.into()));
 
         assert_eq!(world.report(0), report);
+    }
+}
+
+#[test]
+fn a_scheduled_job_that_no_node_suits_is_a_problem_and_an_outage_is_not() {
+    for (hostname, is_blocked) in [("n2", false), ("n3", true)] {
+        let mut world = World::new();
+        world.edit_node("n2", |node| node.status.state = NodeState::Down);
+        world.add_service("shop_job", |spec| {
+            spec.mode.replicated = None;
+            spec.mode.replicated_job.get_or_insert_default();
+            spec.labels.insert("swarm.schedule".into(), "@yearly".into());
+            let placement = spec.task_template.placement.get_or_insert_default();
+            placement.constraints.push(format!("node.hostname=={hostname}"));
+        });
+
+        let line = "Warning schedule: The scheduled job shop_job could never run";
+        assert!(!world.report(30).contains(line));
+        assert_eq!(world.report(31).contains(line), is_blocked, "{hostname}");
     }
 }
 

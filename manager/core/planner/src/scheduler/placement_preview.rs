@@ -50,13 +50,21 @@ pub struct PlacementForecast {
     pub data_warnings: Vec<(ServiceId, String)>,
 }
 
+impl PlacementForecast {
+    /// Returns the failures of the `unplaceable` services, each with its obstacle.
+    pub fn lasting_failures(&self) -> impl Iterator<Item = (&PlacementFailure, LastingObstacle)> {
+        let failures = self.failures.iter();
+        failures.filter_map(|failure| Some((failure, *self.unplaceable.get(&failure.service)?)))
+    }
+}
+
 /// Why a task would find no node even if all nodes were ready and idle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastingObstacle {
     /// The volumes of the task lead to no single node, so a further node would not help.
     DataOnSeveralNodes,
     /// No node has the labels, the platform or the resources, and satisfies the rules about other
-    /// services. A new node or label may end that.
+    /// services, or a global service holds the host port. A new node or label may end that.
     NoMatchingNode,
 }
 
@@ -206,7 +214,8 @@ impl PlacementPreview<'_> {
                 }
                 Err(_) if may_claim && node_to_claim(state, &request, home, loads).is_some() => {}
                 Err(reason) => {
-                    if let Some(obstacle) = find_lasting_obstacle(state, &request, loads, &binding)
+                    if let Some(obstacle) =
+                        find_lasting_obstacle(state, &request, templates, loads, &binding)
                     {
                         unplaceable.insert(service.id, obstacle);
                     }
@@ -283,7 +292,9 @@ impl PlacementPreview<'_> {
         if unplaced == 0 {
             return None;
         }
-        if let Some(obstacle) = find_lasting_obstacle(state, &request, loads, &Binding::Unbound) {
+        if let Some(obstacle) =
+            find_lasting_obstacle(state, &request, templates, loads, &Binding::Unbound)
+        {
             unplaceable.insert(service.id, obstacle);
         }
         Some(PlacementFailure {
@@ -298,11 +309,17 @@ impl PlacementPreview<'_> {
 fn find_lasting_obstacle(
     state: &State,
     request: &PlacementRequest<'_>,
+    templates: &Templates,
     loads: &Loads,
     binding: &Binding,
 ) -> Option<LastingObstacle> {
+    let port_holders = find_global_port_holders(state, request, templates);
     let may_take = |node: &Arc<Node>| {
-        request.fits_when_idle(node) && !is_excluded_for_good(state, request.service, node, loads)
+        let is_port_held =
+            port_holders.iter().any(|holder| loads.of_service_on(*holder, node.id()).staying > 0);
+        !is_port_held
+            && request.fits_when_idle(node)
+            && !is_excluded_for_good(state, request.service, node, loads)
     };
 
     let may_fit = match binding {
@@ -315,6 +332,33 @@ fn find_lasting_obstacle(
     };
 
     if may_fit { None } else { Some(LastingObstacle::NoMatchingNode) }
+}
+
+/// Returns the other global services with a host port of the task. They never vacate a node.
+fn find_global_port_holders(
+    state: &State,
+    request: &PlacementRequest<'_>,
+    templates: &Templates,
+) -> Vec<ServiceId> {
+    let needed = &request.template.host_ports;
+    if needed.is_empty() {
+        return Vec::new();
+    }
+
+    let mut holders = Vec::new();
+    for other in state.services() {
+        let spec = &other.current.spec;
+        // A sidecar moves with its primary.
+        if other.id == request.service || spec.mode.global.is_none() || is_sidecar(&spec.labels) {
+            continue;
+        }
+
+        let Some(template) = templates.get(other.current.template) else { continue };
+        if template.host_ports.iter().any(|port| needed.contains(port)) {
+            holders.push(other.id);
+        }
+    }
+    holders
 }
 
 /// Returns the node of each missing task of a global service or a sidecar. The new tasks of a
