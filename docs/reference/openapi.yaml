@@ -1583,6 +1583,22 @@ paths:
       summary: List the providers and the rules of single sign-on
       x-right: users
       x-served-by: manager
+  /swarm/sso/faults:
+    get:
+      description: The leader calls it for the doctor. The API port does not serve it.
+      operationId: readSsoFaults
+      parameters: []
+      responses:
+        '200':
+          content:
+            application/json:
+              schema: true
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Test the providers from this manager
+      x-right: cluster
+      x-served-by: manager
   /swarm/sso/login:
     get:
       description: Only the API port serves it, without a credential.
@@ -2677,6 +2693,10 @@ paths:
           type: string
       responses:
         '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AdoptedVolume'
           description: The slots of that copy start on an empty volume.
         default:
           $ref: '#/components/responses/Error'

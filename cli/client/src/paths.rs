@@ -186,6 +186,8 @@ pub fn promote_canary(id: &str) -> String {
 pub const READ_LEADER_FAULTS: &str = "/swarm/leader-faults";
 /// `GET`: Read the log of a stack, a service or a task.
 pub const READ_LOGS: &str = "/swarm/logs";
+/// `GET`: Test the providers from this manager.
+pub const READ_SSO_FAULTS: &str = "/swarm/sso/faults";
 /// `GET`: Read the newest stack file that a deployment has sent.
 pub fn read_stack_source(id: &str) -> String {
     format!("/swarm/stacks/{}/source", percent_encode(id))
