@@ -11,7 +11,7 @@ use crate::{
     nodes::{self, rebalance},
     payloads, registries, routes,
     services::{self, logs, revisions, schedules, tasks},
-    sso,
+    sso::{self, diagnosis::SSO_FAULTS_PATH},
     stacks::{convert, deploy, history as stack_history, plan, policies},
     summaries,
     users::{self, sessions},
@@ -31,7 +31,6 @@ use swarm_types::{ApiVersion, ConfigId, SecretId, access::Right};
 
 pub(crate) const AUDIT_RECORDS_PATH: &str = "/swarm/audit/records";
 pub(crate) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
-pub(crate) const SSO_FAULTS_PATH: &str = "/swarm/sso/faults";
 pub(crate) const STORE_SSO_LOGIN_PATH: &str = "/swarm/sso/verified-logins";
 pub(crate) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.

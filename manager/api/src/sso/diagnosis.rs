@@ -3,7 +3,7 @@
 //! Example: a firewall cuts only `h2` off from the provider. Each manager verifies the logins of
 //! its own clients, so a third of them fail although the leader reaches the provider.
 
-use crate::{Context, endpoints::SSO_FAULTS_PATH};
+use crate::Context;
 use axum::body::{Body, to_bytes};
 use futures_util::future::join_all;
 use http::{Request, StatusCode};
@@ -19,6 +19,7 @@ use swarm_store::Peer;
 use swarm_types::{Finding, RemoteManager};
 use tokio::time::timeout;
 
+pub(crate) const SSO_FAULTS_PATH: &str = "/swarm/sso/faults";
 const CHECK: &str = "sso";
 /// Covers the three requests to a provider, and ends before the request of the doctor does.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(16);

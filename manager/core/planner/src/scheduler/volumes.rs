@@ -13,8 +13,7 @@ use crate::{
     predicates::{is_desired, is_on_node, is_ready, may_become_ready},
     sidecars::sidecars_of,
     slots::SlotKey,
-    specs::template::Templates,
-    volume_moves::find_project_node,
+    specs::{project_node::find_project_node, template::Templates},
     volumes::{
         anonymous::has_slot_volumes, binding::Binding, commands::VolumeError, mounts::group_claims,
         obstacle::VolumeObstacle, records::VolumeRecords,

@@ -4,6 +4,7 @@
 pub(super) mod admission;
 pub(super) mod constraint;
 pub(super) mod defaults;
+pub(super) mod project_node;
 pub(super) mod spec_diff;
 pub(super) mod template;
 

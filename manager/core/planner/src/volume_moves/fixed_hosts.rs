@@ -5,9 +5,12 @@
 
 use super::{
     hostname_ties::{is_tied, parse_tie},
-    ties::{ProjectTie, constraint_for},
+    ties::ProjectTie,
 };
-use crate::{backups::Coverage, specs::Constraint};
+use crate::{
+    backups::Coverage,
+    specs::{Constraint, project_node::constraint_for},
+};
 use swarm_state::State;
 use swarm_types::ServiceSpec;
 

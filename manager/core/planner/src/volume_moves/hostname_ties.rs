@@ -6,8 +6,11 @@
 //!
 //! Invariant: the name of a live node stays in the list, so no running task loses its node.
 
-use super::{restore_group::RestoreGroup, tie_move::plan_tie_move, ties::is_required};
-use crate::{predicates::is_node_gone, specs::Constraint};
+use super::{restore_group::RestoreGroup, tie_move::plan_tie_move};
+use crate::{
+    predicates::is_node_gone,
+    specs::{Constraint, project_node::is_required},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{BackupSource, Change, State, VolumeMove};
 use swarm_types::{Labels, ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};

@@ -36,4 +36,3 @@ pub use node_restore::plan_node_restore;
 pub use recovery::{advance_data_recovery, plan_data_recovery};
 pub use restores::{RestoreRequest, StartedRestore, start_restore};
 pub use tie_return::add_tie_return;
-pub(crate) use ties::find_project_node;

@@ -7,13 +7,16 @@
 //! Invariant: the services of a stack that were tied to one node are tied to one node afterwards.
 
 use super::tie_move::plan_tie_move;
-use crate::{service_status::replicas, volumes::mounts::slot_mounts};
+use crate::{
+    service_status::replicas,
+    specs::project_node::{constraint_for, read_project_node},
+    volumes::mounts::slot_mounts,
+};
 use std::collections::BTreeSet;
 use swarm_state::{Change, Service, State, Task};
 use swarm_types::{
-    Labels, NodeId, ServiceSpec, SharedSpec, SpecId, TaskId, TaskSpec, Timestamp,
-    access::stack_of,
-    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT, tied_node},
+    Labels, NodeId, ServiceSpec, SharedSpec, SpecId, TaskId, TaskSpec, Timestamp, access::stack_of,
+    deploy::COMPOSE_LABEL,
 };
 
 /// The choice of a node ignores the further replicas of a service.
@@ -27,17 +30,8 @@ pub(super) struct ProjectTie<'a> {
 }
 
 impl<'a> ProjectTie<'a> {
-    /// The constraint of any other service is the choice of its author, and stays.
     fn of(state: &State, labels: &'a Labels, template: &TaskSpec) -> Option<Self> {
-        if !labels.contains_key(COMPOSE_LABEL) {
-            return None;
-        }
-
-        let node = tied_node(template)?;
-        if is_required(state, labels, &constraint_for(node)) {
-            return None;
-        }
-
+        let node = read_project_node(state, labels, template)?;
         Some(Self { stack: stack_of(labels)?, node })
     }
 
@@ -102,27 +96,10 @@ impl<'a> ProjectTie<'a> {
     }
 }
 
-/// Returns the node to which `--compose` has tied the service. Only a deployment lifts that tie for
-/// a move.
-pub(crate) fn find_project_node(state: &State, service: &Service) -> Option<NodeId> {
-    ProjectTie::of_spec(state, &service.current.spec).map(|tie| tie.node)
-}
-
 /// Returns a task that only serves to check a node.
 pub(super) fn model_task(service: &Service, spec: SpecId, slot: u64) -> Task {
     Task::new(TaskId::from_random([0; 16]), spec, Timestamp::default()).with(|task| {
         task.service_id = Some(service.id);
         task.slot = slot;
     })
-}
-
-pub(super) fn constraint_for(node: NodeId) -> String {
-    format!("{NODE_CONSTRAINT}{node}")
-}
-
-/// Whether an admin has set this constraint for the whole stack. It is then no tie, whatever the
-/// labels of a deployer say.
-pub(super) fn is_required(state: &State, labels: &Labels, constraint: &str) -> bool {
-    let policy = stack_of(labels).and_then(|stack| state.access().policy(stack));
-    policy.is_some_and(|policy| policy.constraints.contains(constraint))
 }

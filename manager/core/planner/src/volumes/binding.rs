@@ -19,8 +19,7 @@ use super::{
 use crate::{
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
     service_status::replicas,
-    specs::{constraint::parse_constraints, template::Templates},
-    volume_moves::find_project_node,
+    specs::{constraint::parse_constraints, project_node::find_project_node, template::Templates},
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
