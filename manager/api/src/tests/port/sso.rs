@@ -152,6 +152,7 @@ impl Forwarder for FirewalledFollower {
 #[tokio::test]
 async fn the_doctor_names_a_follower_that_cannot_reach_a_provider() {
     let world = World::with(World::new().store.state(), Arc::new(FirewalledFollower));
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
     add_provider(&world).await;
     world.put(Object::Node(Arc::new(node(2, "m2", Role::Manager)))).await;
     world.log.set_peers(vec![peer(1, true, true), peer(2, false, true)]);
