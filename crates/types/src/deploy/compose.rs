@@ -5,6 +5,9 @@ use crate::{Labels, NodeId, Release, TaskSpec};
 /// The revisions of a stack hold the label, so a plan shows a change of the mode, and a rollback
 /// restores it.
 pub const COMPOSE_LABEL: &str = "swarm.compose";
+/// Has the port that a deployment has read from the image for a route. It is part of the spec, so a
+/// rollback restores it together with that image.
+pub const DETECTED_PORT_LABEL: &str = "swarm.detected-port";
 /// Sets [`Extensions::min_release`](crate::Extensions::min_release).
 pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
 

@@ -92,6 +92,12 @@ const LABELS: &[Label] = &[
         parse: |_, value| (value == "true").then_some(()),
     },
     Label {
+        name: crate::deploy::DETECTED_PORT_LABEL,
+        since: Release::V0_3,
+        expected: "a port such as 80",
+        parse: |_, value| value.parse::<u16>().ok().map(drop),
+    },
+    Label {
         name: crate::deploy::MIN_RELEASE_LABEL,
         since: Release::FIRST,
         expected: "a release such as 0.1",

@@ -410,6 +410,12 @@ impl StatefulSteps for UpdateService {
 }
 
 impl UpdateService {
+    /// Returns `None` for a rollback.
+    #[must_use]
+    pub fn sent_spec(&self) -> Option<&ServiceSpec> {
+        self.spec.as_ref()
+    }
+
     /// An admin's rollback restores a spec together with its author.
     fn choose_author(
         &self,

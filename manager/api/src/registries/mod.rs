@@ -3,9 +3,11 @@
 //! `lookups` uses those logins to resolve the names of images.
 
 mod grants;
+mod image_ports;
 mod lookups;
 
 pub(crate) use grants::{check_image, check_registry};
+pub(crate) use image_ports::read_image_ports;
 pub(crate) use lookups::{ImageAccess, find_node_image, resolve_image};
 
 use crate::Context;

@@ -1,6 +1,7 @@
 //! Handles the service endpoints.
 
 pub(crate) mod adopted_mounts;
+mod detected_port;
 pub(crate) mod logs;
 pub(crate) mod plan;
 pub(crate) mod revisions;
@@ -9,13 +10,14 @@ pub(crate) mod tasks;
 
 use crate::{Context, networks};
 use adopted_mounts::reverted_mount_warnings;
+use detected_port::check_detected_port;
 use http::StatusCode;
 use serde::Serialize;
 use swarm_access::View;
 use swarm_admission::{
     commit::{WritePlan, commit, require_cluster},
     ineffective,
-    pipeline::admit,
+    pipeline::{StatelessSteps as _, admit, admit_valid},
     request::ApiRequest,
     resolve,
     routes::route_warnings,
@@ -108,7 +110,11 @@ pub(crate) struct UpdateResponse {
 }
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
-    respond_to_update(context, request, admit::<UpdateService>(&context.committer, request).await?)
+    let update = UpdateService::decode(request)?.complete().validate(request)?;
+    check_detected_port(context, request, &update).await?;
+
+    let output = admit_valid(&context.committer, request, update).await?;
+    respond_to_update(context, request, output)
 }
 
 pub(crate) fn respond_to_update(

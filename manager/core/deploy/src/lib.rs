@@ -48,7 +48,8 @@ pub use history::{
 pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use project::{
-    ExposedPorts, ProjectDataLeft, ProjectPlan, Surveys, add_route_ports, check_project_data_kept,
-    list_routed_images, plan_images, plan_project, replaces_task, survey_request,
+    ExposedPorts, InheritedPort, ProjectDataLeft, ProjectPlan, StalePort, Surveys, add_route_ports,
+    check_project_data_kept, list_routed_images, plan_images, plan_project, replaces_task,
+    survey_request,
 };
 pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};

@@ -11,7 +11,7 @@ use swarm_types::{
     backups::policy::{KEEP_LABEL, Retention},
     canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL},
     claims::{DISPOSABLE_LABEL, SHARED_LABEL},
-    deploy::{BUILT_LABEL, COMPOSE_LABEL, MIN_RELEASE_LABEL},
+    deploy::{BUILT_LABEL, COMPOSE_LABEL, DETECTED_PORT_LABEL, MIN_RELEASE_LABEL},
     host_access::HostOption,
     members::{QUORUM_LABEL, UNHEALTHY_LABEL},
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
@@ -63,7 +63,10 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
         }
 
         match (name.as_str(), owner) {
-            (BUILT_LABEL | COMPOSE_LABEL | TIED_LABEL, LabelOwner::Service) => {}
+            (
+                BUILT_LABEL | COMPOSE_LABEL | DETECTED_PORT_LABEL | TIED_LABEL,
+                LabelOwner::Service,
+            ) => {}
             // `--compose` sets it, and needs this release anyway.
             (MIN_RELEASE_LABEL, LabelOwner::Service)
                 if Release::parse(value) == Some(Release::V0_2) => {}

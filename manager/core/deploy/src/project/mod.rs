@@ -34,7 +34,9 @@ mod sources;
 pub use images::plan_images;
 pub use inventory::{Surveys, survey_request};
 pub use plan::{ProjectPlan, replaces_task};
-pub use route_ports::{ExposedPorts, add_route_ports, list_routed_images};
+pub use route_ports::{
+    ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,
+};
 
 use host_uses::is_engine_socket;
 use inventory::Inventory;

@@ -2,13 +2,16 @@
 //!
 //! Example: the file has only a router's rule, and the image has `EXPOSE 80 443`. The service gets
 //! the label for port 80. Each deployment reads the image again, so the port follows it.
+//!
+//! A single update reads no file, so it cannot choose the port anew. [`InheritedPort`] keeps it from
+//! combining the port of one image with another image that lacks it.
 
 use super::images::image_of;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_types::{
     ServiceSpec,
-    deploy::{ComposeProject, StackSpec},
+    deploy::{ComposeProject, DETECTED_PORT_LABEL, StackSpec},
 };
 
 /// The TCP ports of an image's `EXPOSE`, or the reason why they are unknown. By the image.
@@ -38,9 +41,13 @@ pub fn add_route_ports(view: &View, stack: &mut StackSpec, exposed: &ExposedPort
 
         let (port, note) = choose_port(view, spec, label, exposed);
         notes.extend(note.map(|note| format!("service {}: {note}", spec.name)));
-        if let Some(port) = port {
-            spec.labels.extend(labels.iter().map(|label| (label.clone(), port.to_string())));
+        let Some(port) = port else { continue };
+
+        let is_of_file = read_port(spec, label) == Some(port);
+        if !is_of_file {
+            spec.labels.insert(DETECTED_PORT_LABEL.to_owned(), port.to_string());
         }
+        spec.labels.extend(labels.iter().map(|label| (label.clone(), port.to_string())));
     }
     notes
 }
@@ -98,4 +105,55 @@ fn choose_port(
 
 fn read_port(spec: &ServiceSpec, label: &str) -> Option<u16> {
     spec.labels.get(label)?.parse().ok()
+}
+
+/// The port of a route that was read from one image, in an update to another image.
+#[derive(Debug)]
+pub struct InheritedPort<'a> {
+    pub new_image: &'a str,
+    label: &'a str,
+    port: u16,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the route leads to port {port}, which a deployment has read from an earlier image, and \
+     {finding}; deploy the file with the new image, set another port with \
+     `--label-add {label}=PORT`, or keep this one with `--label-rm {DETECTED_PORT_LABEL}`"
+)]
+pub struct StalePort {
+    port: u16,
+    finding: String,
+    label: String,
+}
+
+impl<'a> InheritedPort<'a> {
+    /// Returns `None` if the image stays, or if the operator has chosen the port.
+    #[must_use]
+    pub fn find(stored: &ServiceSpec, new: &'a ServiceSpec) -> Option<Self> {
+        let port = read_port(new, DETECTED_PORT_LABEL)?;
+        let new_image = image_of(new);
+        if new_image == image_of(stored) {
+            return None;
+        }
+
+        let label = new.labels.keys().find(|label| {
+            label.ends_with(".loadbalancer.server.port") && read_port(new, label) == Some(port)
+        })?;
+        Some(Self { new_image, label, port })
+    }
+
+    /// `exposed` has the TCP ports of the new image, or the reason why they are unknown.
+    pub fn check(&self, exposed: &Result<BTreeSet<u16>, String>) -> Result<(), StalePort> {
+        let finding = match exposed {
+            Ok(ports) if ports.contains(&self.port) => return Ok(()),
+            Ok(ports) => match ports.first() {
+                Some(lowest) => format!("the new image exposes port {lowest} instead"),
+                None => "the new image exposes no TCP port".to_owned(),
+            },
+            Err(reason) => format!("the ports of the new image are unknown ({reason})"),
+        };
+
+        Err(StalePort { port: self.port, finding, label: self.label.to_owned() })
+    }
 }

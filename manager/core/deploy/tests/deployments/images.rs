@@ -4,7 +4,7 @@
 use crate::world::{World, parse};
 use serde_json::{Value, json};
 use std::time::Duration;
-use swarm_deploy::{ExposedPorts, add_route_ports, plan_images};
+use swarm_deploy::{ExposedPorts, InheritedPort, add_route_ports, plan_images};
 use swarm_types::{STACK_IMAGE_LABEL, Timestamp, deploy::StackSpec};
 
 const PORT_LABEL: &str = "traefik.http.services.web.loadbalancer.server.port";
@@ -199,5 +199,35 @@ fn a_failing_registry_keeps_the_port_only_of_a_service_that_the_client_sees() {
         let notes = add_route_ports(&view, &mut stack, &exposed).concat();
 
         assert!(notes.contains(note), "{notes}");
+    }
+}
+
+#[test]
+fn another_image_must_expose_the_port_that_was_read_from_the_former_one() {
+    for (of_file, chosen, new_image, of_new_image, refusal) in [
+        (None, None, "2", Some(&[8080][..]), "exposes port 8080 instead"),
+        (None, None, "2", Some(&[]), "exposes no TCP port"),
+        (None, None, "2", None, "are unknown (down)"),
+        (None, None, "2", Some(&[22, 80]), ""),
+        (None, None, "1", None, ""),
+        (None, Some("8080"), "2", None, ""),
+        (Some("80"), None, "2", Some(&[8080]), ""),
+    ] {
+        let port_label = |port: &str| (PORT_LABEL.to_owned(), port.to_owned());
+        let mut stack = stack_of("web=1", json!({"DetectedPortLabels": {"web": [PORT_LABEL]}}));
+        stack.services[0].spec.labels.extend(of_file.map(port_label));
+        let exposed = ExposedPorts::from([("1".to_owned(), Ok([80].into()))]);
+        add_route_ports(&World::new().view(), &mut stack, &exposed);
+        let stored = &stack.services[0].spec;
+
+        let mut new = stored.clone();
+        new.labels.extend(chosen.map(port_label));
+        new_image.clone_into(&mut new.task_template.container_spec.as_mut().unwrap().image);
+        let ports = of_new_image.map(|ports| ports.iter().copied().collect());
+        let ports = ports.ok_or_else(|| "down".to_owned());
+        let error = InheritedPort::find(stored, &new).and_then(|port| port.check(&ports).err());
+
+        let text = error.map(|error| error.to_string()).unwrap_or_default();
+        assert!(text.contains(refusal) && text.is_empty() == refusal.is_empty(), "{text}");
     }
 }
