@@ -31,7 +31,10 @@ use crate::{
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
     specs::{defaults::FAILURE_WINDOW, template::Template},
-    volumes::{anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data},
+    volumes::{
+        anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data,
+        unclaimed_writes::has_unclaimed_writes,
+    },
 };
 use filters::{FilterFailures, PlacementRequest};
 use full_disk::is_slot_down;
@@ -199,7 +202,8 @@ fn place_tasks(
 
     let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty()
         || pass.state.service(service).is_some_and(|stored| has_slot_volumes(pass.state, stored))
-        || may_await_restore(pass.state, template.spec.id);
+        || may_await_restore(pass.state, template.spec.id)
+        || has_unclaimed_writes(pass.state, template.spec.id);
     let tasks = if has_volumes {
         volumes::place_bound_tasks(pass, &request, tasks, &mut reasons)
     } else {

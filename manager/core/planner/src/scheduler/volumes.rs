@@ -111,7 +111,9 @@ fn settle_binding(
             Binding::Node { node, volume }
         }
         // The task has its node already, or its home cannot run it.
-        Binding::Home { .. } => Binding::Unbound,
+        Binding::Home { .. } => {
+            pass.volumes.avoid_newer_copies(Binding::Unbound, task, pass.templates)
+        }
         binding => binding,
     };
 

@@ -15,6 +15,7 @@ use super::{
     obstacle::VolumeObstacle,
     records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
     stack_files::find_unlisted_writer,
+    unclaimed_writes::find_endangered_copies,
 };
 use crate::{
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
@@ -120,6 +121,51 @@ impl VolumeRecords<'_> {
     /// `task` has a node only if it can run on no other: it is global, a sidecar, or the successor
     /// in a move.
     pub(crate) fn binding(&self, task: &Task, templates: &Templates) -> Binding {
+        self.avoid_newer_copies(self.bind_claims(task, templates), task, templates)
+    }
+
+    /// Narrows a binding to the nodes on which no disposable or shared mount meets a newer copy.
+    pub(crate) fn avoid_newer_copies(
+        &self,
+        binding: Binding,
+        task: &Task,
+        templates: &Templates,
+    ) -> Binding {
+        let mut endangered = find_endangered_copies(self, task);
+        if endangered.is_empty() {
+            return binding;
+        }
+
+        // The task has its node, or its other data has chosen one.
+        if let Some(node) = task.node_id.or(binding.home()) {
+            return endangered.remove(&node).map_or(binding, Binding::Blocked);
+        }
+
+        let (mut excluded, preferred) = match binding {
+            Binding::Unbound => (BTreeSet::new(), None),
+            Binding::New { excluded, preferred } => (excluded, preferred),
+            waiting => return waiting,
+        };
+
+        // The task names the copy if that takes its last node.
+        let template = templates.get(task.spec);
+        let suitable = self.state.nodes().filter(|node| {
+            may_become_ready(node) && template.is_none_or(|template| template.fits(node))
+        });
+        let candidates =
+            Vec::from_iter(suitable.map(|node| node.id()).filter(|id| !excluded.contains(id)));
+        if candidates.iter().all(|id| endangered.contains_key(id))
+            && let Some(obstacle) = candidates.iter().find_map(|id| endangered.get(id))
+        {
+            return Binding::Blocked(obstacle.clone());
+        }
+
+        excluded.extend(endangered.keys());
+        let preferred = preferred.filter(|node| !excluded.contains(node));
+        Binding::New { excluded, preferred }
+    }
+
+    fn bind_claims(&self, task: &Task, templates: &Templates) -> Binding {
         if let Some(obstacle) = find_missing_data(self, task) {
             return Binding::Blocked(obstacle);
         }

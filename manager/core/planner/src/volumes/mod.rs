@@ -10,7 +10,8 @@
 //! a move, and `orchestrator/causes/volume_move.rs` replaces its tasks. `missing_data` holds a task
 //! until its data is back from a backup. `obstacle` lists why a task waits. `members` relates the
 //! copies of a service that replicates itself. `replaced_copies` tells a harmless leftover from a
-//! copy with writes that the current one lacks.
+//! copy with writes that the current one lacks, and `unclaimed_writes` keeps a disposable or shared
+//! mount away from the latter.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes.
@@ -34,6 +35,7 @@ pub(crate) mod queries;
 pub(crate) mod records;
 pub(crate) mod replaced_copies;
 pub(crate) mod stack_files;
+pub(crate) mod unclaimed_writes;
 pub(crate) mod upkeep;
 mod users;
 pub(crate) mod warnings;

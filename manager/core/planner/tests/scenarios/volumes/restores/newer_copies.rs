@@ -75,6 +75,28 @@ fn a_returned_copy_is_reported_and_protected_until_it_is_given_up() {
 }
 
 #[test]
+fn a_mount_without_a_claim_does_not_write_into_a_newer_copy() {
+    for name in [claims::DISPOSABLE_LABEL, claims::SHARED_LABEL] {
+        let unclaimed = || both(mount("data"), label(name, "/data"));
+        let mut world = with_returned_host().service_with("cache", 3, unclaimed()).service_with(
+            "tool",
+            1,
+            both(unclaimed(), constrain(&["node.hostname==n1"])),
+        );
+
+        for slot in ["cache.1", "cache.2", "cache.3"] {
+            let node = location(&mut world, slot);
+            assert!(node == "n2" || node == "n3", "{node}");
+        }
+        assert_waits(&mut world, "tool.1", "volume data has a newer copy on node n1");
+
+        forget(&mut world, "n1");
+        world.settle_for(30);
+        assert_eq!(location(&mut world, "tool.1"), "n1");
+    }
+}
+
+#[test]
 fn the_report_of_a_newer_copy_does_not_start_with_its_name() {
     let world = with_returned_host();
 
