@@ -154,8 +154,9 @@ impl<'a> RestoreGroup<'a> {
         }
     }
 
-    /// Returns the saved binds of the same stack that contain this one, or lie inside it. After a
-    /// restore of `/srv/shop/uploads` alone, the node would refuse `/srv/shop` as not empty.
+    /// Returns the saved binds of any stack that contain this one, or lie inside it. After a
+    /// restore of `/srv/shop/uploads` alone, the node would refuse `/srv/shop` as not empty. Only
+    /// an admin or the leader takes data from a lost node, so no deployer reaches another stack.
     fn nested_with(self, name: &str) -> Vec<String> {
         // The target has its own copy of the bind of a global service.
         let is_global = |bind: &str| self.users(bind).iter().any(|user| user.number == 0);
@@ -170,7 +171,7 @@ impl<'a> RestoreGroup<'a> {
         let current = self.state.backups().sources().filter(|source| !source.is_retired);
         current
             .filter_map(|source| source.location())
-            .filter(|other| other.node == own.node && other.stack == own.stack)
+            .filter(|other| other.node == own.node)
             .filter(|other| {
                 path.starts_with(&other.name) || Path::new(&other.name).starts_with(path)
             })

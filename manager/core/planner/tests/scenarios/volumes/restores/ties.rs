@@ -298,6 +298,24 @@ fn nested_binds_of_two_services_return_together() {
 }
 
 #[test]
+fn nested_binds_of_two_stacks_return_together() {
+    let in_stack = |stack: &'static str, path: &'static str| {
+        both(label(STACK_LABEL, stack), move |spec: &mut ServiceSpec| bind(spec, path))
+    };
+    let world = World::with_nodes(1).service_with("app", 1, in_stack("shop", "/app")).service_with(
+        "uploads",
+        1,
+        in_stack("media", "/app/uploads"),
+    );
+    let mut world = restored(saved(world));
+    world.add_node("n2");
+
+    world.remove_node("n1");
+
+    assert_eq!(recover(&mut world), "/app@n1#1 /app/uploads@n1#1 to n2");
+}
+
+#[test]
 fn a_host_name_follows_the_data_only_with_the_label() {
     for (name, expected) in [(TIED_LABEL, "/data@n1#1 to n2"), ("other", "")] {
         let mut world = restored(saved(World::with_nodes(1).service_with("db", 1, |spec| {
