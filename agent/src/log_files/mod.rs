@@ -18,6 +18,7 @@ mod retention;
 mod search;
 
 pub(crate) use archive::{EndedTask, KEPT_BYTES_PER_LOG, LogArchive};
+pub(crate) use compressed::has_compressed_files;
 pub(crate) use filter::{EntryFilter, timed_entries};
 pub(crate) use json_lines::{JsonLines, LogExtent, open_json_files, write_json_lines};
 pub(crate) use local_records::open_local_files;

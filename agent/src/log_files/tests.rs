@@ -70,6 +70,7 @@ async fn a_compressed_file_that_is_cut_off_hides_no_newer_line() {
 
     for remains in [&header[..0], &header[..], &[0; 4096][..]] {
         fs::write(format!("{path}.1.gz"), remains).unwrap();
+        assert!(has_compressed_files(&path, 2) && !has_compressed_files(&path, 1));
 
         fs::write(&path, json(1, "a")).unwrap();
         assert_eq!(read(open_json_files(&path, 3, LogExtent::All).unwrap()).await, "a;");

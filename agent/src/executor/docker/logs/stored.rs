@@ -3,7 +3,8 @@
 //! The agent reads the files of `json-file` directly. The engine needs ten microseconds per line,
 //! and may end a log without an error at a line that a power cut has damaged. The agent asks it for
 //! new lines, for other drivers, for the tail of a compressed file, and if the files are out of
-//! reach. Of the other drivers, the agent reads only a damaged log directly.
+//! reach. Of the other drivers, the agent reads only a damaged log directly. It also reads each
+//! log at whose compressed files the engine fails.
 
 use super::{limit::JSON_FILE, read};
 use crate::{
@@ -12,8 +13,8 @@ use crate::{
     executor::{ContainerId, ExecutorError, LogChunks},
     log_files::{
         EndedTask, EntryFilter, JsonLines, KEPT_BYTES_PER_LOG, LogArchive, LogExtent,
-        count_lines_after_damage, filter_chunks, open_json_files, open_local_files,
-        read_json_lines, read_tail, timed_entries, write_json_lines,
+        count_lines_after_damage, filter_chunks, has_compressed_files, open_json_files,
+        open_local_files, read_json_lines, read_tail, timed_entries, write_json_lines,
     },
     task_labels::{LABEL_NODE_ID, LABEL_STACK, LABEL_TASK_ID, parse_stack},
 };
@@ -69,13 +70,40 @@ impl ContainerLog<'_> {
             None => None,
         };
 
-        match lines_after_damage {
+        let overlap_lines = match lines_after_damage {
             // The engine must begin behind the damage.
-            Some(intact) => self.follow_in_parts(options, intact.min(FOLLOW_OVERLAP_LINES)).await,
-            None if options.is_search() => {
-                self.follow_in_parts(options, FOLLOW_OVERLAP_LINES).await
-            }
+            Some(intact) => Some(intact.min(FOLLOW_OVERLAP_LINES)),
+            None if options.is_search() => Some(FOLLOW_OVERLAP_LINES),
+            None => None,
+        };
+
+        // The engine opens no rotated file for a tail of 0.
+        if self.fails_at_compressed_file(overlap_lines.or(options.tail)).await {
+            return self.follow_in_parts(options, 0).await;
+        }
+
+        match overlap_lines {
+            Some(lines) => self.follow_in_parts(options, lines).await,
             None => read(self.engine, self.id, options).await,
+        }
+    }
+
+    /// Whether the engine fails before the first entry of this tail. It may unpack every compressed
+    /// file first, also one that is cut off and that the tail does not reach.
+    async fn fails_at_compressed_file(self, tail: Option<u64>) -> bool {
+        if tail == Some(0) {
+            return false;
+        }
+        let Some(path) = self.find_path() else { return false };
+        if !run_blocking(move || has_compressed_files(&path, FILES_MAX)).await {
+            return false;
+        }
+
+        let tty = has_tty(self.container);
+        let options = LogOptions { stdout: true, stderr: true, tail, tty, ..LogOptions::default() };
+        match read(self.engine, self.id, &options).await {
+            Ok(mut chunks) => chunks.try_next().await.is_err(),
+            Err(_) => true,
         }
     }
 
@@ -129,8 +157,29 @@ impl ContainerLog<'_> {
             return Ok(read_json_lines(lines, filter));
         }
 
+        // gzip cannot be read backwards, so this tail takes two passes over the whole log.
+        if has_json_driver(self.container) && self.fails_at_compressed_file(options.tail).await {
+            let tail = read_tail(options.tail, || self.read_json_unfiltered(options)).await?;
+            return Ok(filter_chunks(tail, filter));
+        }
+
         let chunks = self.read_from_engine(options).await?;
         Ok(if options.is_search() { filter_chunks(chunks, filter) } else { chunks })
+    }
+
+    /// Only the format of the entries follows the options.
+    async fn read_json_unfiltered(self, options: &LogOptions) -> Result<LogChunks, ExecutorError> {
+        let unfiltered = LogOptions {
+            stdout: true,
+            stderr: true,
+            details: options.details,
+            ..LogOptions::default()
+        };
+
+        match open_files(self.engine, self.container, LogExtent::All).await {
+            Some(lines) => Ok(read_json_lines(lines, EntryFilter::new(&unfiltered)?)),
+            None => Err(ExecutorError::Rejected("could not open the files of the log".to_owned())),
+        }
     }
 
     /// The chunks end with an error if the engine omits the last entry of a `json-file` log.
@@ -164,21 +213,31 @@ impl ContainerLog<'_> {
 
     /// Returns `None` for an intact log, because the engine keeps the bytes that are not UTF-8.
     async fn open_damaged_records(self, tail: Option<u64>) -> Option<JsonLines> {
-        match count_lines_after_damage(self.open_records(tail).await?).await {
-            Ok(None) => None,
-            // The client gets the lines before an error, and then that error.
-            Ok(Some(_)) | Err(_) => self.open_records(tail).await,
+        let damage = count_lines_after_damage(self.open_records(tail).await?).await;
+        let is_intact = matches!(damage, Ok(None));
+        if is_intact && !self.fails_at_compressed_file(tail).await {
+            return None;
         }
+
+        // After an error of the disk, the client gets the lines before it, and then that error.
+        self.open_records(tail).await
     }
 
     /// Opens the files of the driver `local`, or the engine's cache of a remote driver.
     async fn open_records(self, tail: Option<u64>) -> Option<JsonLines> {
+        let path = self.find_path()?;
+        open_or_ask_engine(move || open_local_files(&path, FILES_MAX, tail)).await
+    }
+
+    /// Returns the path of the current file, unless the files are out of reach.
+    fn find_path(self) -> Option<String> {
         if !self.engine.is_local() {
             return None;
         }
 
         let log = self.container.host_config.as_ref()?.log_config.as_ref()?;
         let name = match log.typ.as_deref()? {
+            JSON_FILE => return self.container.log_path.clone(),
             "local" => "local-logs/container.log",
             _ => "container-cached.log",
         };
@@ -186,9 +245,7 @@ impl ContainerLog<'_> {
         // The engine reports no path for these logs. The file `hostname` of a sidecar is in the
         // directory of its primary, so only the directory above is certain.
         let containers = Path::new(self.container.hostname_path.as_ref()?).parent()?.parent()?;
-        let path = format!("{}/{}/{name}", containers.display(), self.container.id.as_ref()?);
-
-        open_or_ask_engine(move || open_local_files(&path, FILES_MAX, tail)).await
+        Some(format!("{}/{}/{name}", containers.display(), self.container.id.as_ref()?))
     }
 }
 
