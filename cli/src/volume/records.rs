@@ -5,7 +5,7 @@ use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use swarm_client::paths;
-use swarm_types::volumes::AdoptedVolume;
+use swarm_types::volumes::VolumeWarnings;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct ForgetArgs {
@@ -60,7 +60,7 @@ fn print_warnings(response: &str) -> CliResult {
         return Ok(());
     }
 
-    let AdoptedVolume { warnings } = serde_json::from_str(response)
+    let VolumeWarnings { warnings } = serde_json::from_str(response)
         .map_err(|error| format!("could not read the response: {error}"))?;
     for warning in warnings {
         warn(&format!("WARNING: {warning}"));

@@ -221,14 +221,14 @@ declare_endpoints! {
     /// - `node`: The node of the copy, if several nodes have the volume.
     /// - 200: The slots of that copy start on an empty volume.
     endpoint("POST", "/swarm/volumes/{id}/forget", "volume.forget", Cluster, Write(|c, r| records::forget(c, r).boxed()))
-        => forget_volume() -> 200 AdoptedVolume;
+        => forget_volume() -> 200 VolumeWarnings;
     /// Declare which node has the data of a volume. Serves `swarm volume adopt`.
     /// - `node`: The node that has the data.
     /// - `from`: The node of the copy, if several nodes have the volume.
     /// - `slot`: Binds only this slot, such as `db.2`, and ignores `from`.
     /// - `force` (boolean): Accepts a copy that is older than the current data.
     endpoint("POST", "/swarm/volumes/{id}/adopt", "volume.adopt", Cluster, Write(|c, r| records::adopt(c, r).boxed()))
-        => adopt_volume() -> 200 AdoptedVolume;
+        => adopt_volume() -> 200 VolumeWarnings;
     /// List the stored logins to registries. Serves `swarm registry ls`. The response has no
     /// passwords.
     endpoint("GET", "/swarm/registries", "registry.list", Right::Read, LeaderRead(registries::list))

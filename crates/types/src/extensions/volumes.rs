@@ -176,8 +176,8 @@ pub struct StartedVolumeMove {
 
 #[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
-pub struct AdoptedVolume {
-    /// Names the replaced copies that may have writes which the adopted one lacks.
+pub struct VolumeWarnings {
+    /// Names the copies that may have writes which the current data lacks.
     pub warnings: Vec<String>,
 }
 

@@ -25,7 +25,7 @@ use swarm_protocol::volumes::replaced_volume_name;
 use swarm_state::{Node, State, VolumeMove};
 use swarm_types::{
     claims::is_bind_path,
-    volumes::{AdoptedVolume, StartedVolumeMove, VolumeUse},
+    volumes::{StartedVolumeMove, VolumeUse, VolumeWarnings},
 };
 use tokio::time::timeout;
 
@@ -140,7 +140,7 @@ pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
     };
 
     let warnings = commit(&context.committer, request, plan_write).await?;
-    json(StatusCode::OK, &AdoptedVolume { warnings })
+    json(StatusCode::OK, &VolumeWarnings { warnings })
 }
 
 pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult {
@@ -184,7 +184,7 @@ pub(crate) async fn adopt(context: &Context, request: &ApiRequest) -> ApiResult 
 
     let mut warnings = warn_of_newer_copies(&context.store.state(), &request.target);
     warnings.extend(tie_warnings);
-    json(StatusCode::OK, &AdoptedVolume { warnings })
+    json(StatusCode::OK, &VolumeWarnings { warnings })
 }
 
 fn warn_of_newer_copies(state: &State, name: &str) -> Vec<String> {
