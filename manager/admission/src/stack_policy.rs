@@ -9,10 +9,10 @@ use swarm_access::{
 use swarm_pki::ServerCertificate;
 use swarm_planner::revisions::is_same_spec;
 use swarm_routes::compile_routes;
-use swarm_state::{Batch, Change, Guard, Key, Object, Service, State};
+use swarm_state::{Change, Guard, Key, Object, Service, State};
 use swarm_store::Store;
 use swarm_types::{
-    Actor, Labels, StackPolicyId,
+    Labels, StackPolicyId,
     access::{StackPolicy, stack_of},
     sidecar::is_sidecar,
 };
@@ -46,10 +46,7 @@ pub fn enforce(
 
 /// A conflict leaves the copy unchanged, and the proposal then reports it.
 pub fn state_after(view: &View, changes: &[Change]) -> State {
-    let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() };
-    let mut after = view.state.clone();
-    after.apply(after.applied() + 1, vec![batch]);
-    after
+    view.state.preview_changes(changes.to_vec())
 }
 
 /// Like [`enforce`]. The objects that do not grow count as they are in `others`.

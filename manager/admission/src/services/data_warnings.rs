@@ -9,8 +9,8 @@ use swarm_planner::{
     scheduler::{LastingObstacle, PlacementForecast, preview_placement},
     volumes::{contested_sticky_data, group_claims, has_anonymous_data},
 };
-use swarm_state::{Batch, Change, State};
-use swarm_types::{Actor, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim};
+use swarm_state::{Change, State};
+use swarm_types::{ServiceId, ServiceSpec, access::stack_of, claims::DataClaim};
 
 pub(super) fn describe_second_writer(view: &View, spec: &ServiceSpec) -> Option<String> {
     let writes_local_data =
@@ -36,7 +36,7 @@ pub(super) fn check_new_job(state: &State, id: ServiceId, changes: &[Change]) ->
         return Ok(());
     }
 
-    let forecast = preview_placement(&apply_changes(state, changes), &[id]);
+    let forecast = preview_placement(&state.preview_changes(changes.to_vec()), &[id]);
     let blocked = forecast.lasting_failures().next();
     match blocked {
         Some((failure, LastingObstacle::DataOnSeveralNodes)) => {
@@ -45,15 +45,6 @@ pub(super) fn check_new_job(state: &State, id: ServiceId, changes: &[Change]) ->
         }
         Some((_, LastingObstacle::NoMatchingNode)) | None => Ok(()),
     }
-}
-
-fn apply_changes(state: &State, changes: &[Change]) -> State {
-    let mut after = state.clone();
-    after.apply(
-        state.applied() + 1,
-        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes: changes.to_vec() }],
-    );
-    after
 }
 
 fn describe_blocked_job(name: &str, reason: &str) -> String {
@@ -81,7 +72,7 @@ pub(super) fn add_data_warnings(
         return warning;
     }
 
-    let after = apply_changes(state, changes);
+    let after = state.preview_changes(changes.to_vec());
     let forecast = describe_forecast(preview_placement(&after, &[id])).map(|(_, line)| line);
     let of_jobs = describe_blocked_jobs(&after, id);
     let lines = Vec::from_iter(warning.into_iter().chain(forecast).chain(of_jobs));

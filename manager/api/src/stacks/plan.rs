@@ -32,9 +32,9 @@ use swarm_planner::{
     payloads::make_payload_current, quorum::forecast_deployment, scheduler::preview_placement,
     volumes::contested_sticky_data,
 };
-use swarm_state::{Batch, Change, Object, Service, State};
+use swarm_state::{Change, Object, Service, State};
 use swarm_types::{
-    Actor, ConfigId, DRIVER_OVERLAY, NetworkCreate, Payload, PayloadId, PayloadSpec, RegistryAuth,
+    ConfigId, DRIVER_OVERLAY, NetworkCreate, Payload, PayloadId, PayloadSpec, RegistryAuth,
     SecretId, ServiceId, ServiceSpec,
     access::{StackCheck, format_violations},
     deploy::{
@@ -449,12 +449,7 @@ pub(super) fn placement_warnings(
         }
     }
 
-    let mut at_start = after.clone();
-    at_start.apply(
-        after.applied() + 1,
-        vec![Batch { by: Actor::Operator, guards: Vec::new(), changes }],
-    );
-
+    let at_start = after.preview_changes(changes);
     let lines = describe_forecast(preview_placement(&at_start, written));
     warnings.extend(lines.filter_map(|(id, text)| {
         Some(format!("service {}: {text}", after.service(id)?.current.spec.name))

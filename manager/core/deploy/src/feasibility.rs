@@ -13,8 +13,8 @@ use swarm_planner::{
     commands::remove_service,
     scheduler::{LastingObstacle, preview_placement},
 };
-use swarm_state::{Batch, Service, State};
-use swarm_types::{Actor, ServiceId, deploy::Dependency, placement::WITH_LABEL};
+use swarm_state::{Service, State};
+use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
@@ -87,13 +87,7 @@ impl PlannedStack<'_> {
     fn apply_prune(&self) -> State {
         let pruned = self.pruned.iter().filter_map(|id| self.after.service(*id));
         let changes = Vec::from_iter(pruned.flat_map(|service| remove_service(service)));
-
-        let mut state = self.after.clone();
-        if !changes.is_empty() {
-            let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
-            state.apply(self.after.applied() + 1, vec![batch]);
-        }
-        state
+        self.after.preview_changes(changes)
     }
 
     fn should_refuse_job(&self, service: &Service, obstacle: LastingObstacle) -> bool {

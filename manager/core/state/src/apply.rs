@@ -23,6 +23,15 @@ pub struct ApplyOutcome {
 }
 
 impl State {
+    /// Returns a copy as it would be after an operator's write. A conflict leaves it unchanged.
+    #[must_use]
+    pub fn preview_changes(&self, changes: Vec<Change>) -> Self {
+        let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes };
+        let mut after = self.clone();
+        after.apply(self.applied() + 1, vec![batch]);
+        after
+    }
+
     /// Applies the entry at log index `index`. A batch with a conflict changes nothing.
     pub fn apply(&mut self, index: u64, entry: Vec<Batch>) -> ApplyOutcome {
         let mut applied = ApplyOutcome::default();
