@@ -21,7 +21,8 @@ pub(super) fn check_placement(inputs: &Observations<'_>) -> Vec<Problem> {
     for (failure, obstacle) in forecast.lasting_failures() {
         let Some(job) = view.state.service(failure.service) else { continue };
         let advice = match obstacle {
-            LastingObstacle::DataOnSeveralNodes => "Give the job one node with all of its data.",
+            // The reason has the advice.
+            LastingObstacle::DataOnSeveralNodes => "",
             LastingObstacle::NoMatchingNode => "Change the job, or provide a node that suits it.",
         };
 
