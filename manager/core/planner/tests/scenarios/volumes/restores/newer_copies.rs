@@ -5,6 +5,7 @@ use swarm_planner::volumes::{
     confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
     require_known_age, require_not_older, warn_of_forgotten_writer,
 };
+use swarm_types::claims::{DISPOSABLE_LABEL, SHARED_LABEL};
 
 /// Returns the reported copies, without the number of one that was set aside.
 fn list_newer(world: &World) -> String {
@@ -76,7 +77,7 @@ fn a_returned_copy_is_reported_and_protected_until_it_is_given_up() {
 
 #[test]
 fn a_mount_without_a_claim_does_not_write_into_a_newer_copy() {
-    for name in [claims::DISPOSABLE_LABEL, claims::SHARED_LABEL] {
+    for name in [DISPOSABLE_LABEL, SHARED_LABEL] {
         let unclaimed = || both(mount("data"), label(name, "/data"));
         let mut world = with_returned_host().service_with("cache", 3, unclaimed()).service_with(
             "tool",
