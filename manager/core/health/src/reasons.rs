@@ -23,6 +23,8 @@ const CHECK_HEALTH: &str = "Read the log of the task, and check the command of t
 const CHECK_IMAGE: &str = "Check the name and the tag of the image, and the login to its registry.";
 const RUN_IN_FOREGROUND: &str = "Run the program in the foreground, or make the service a job.";
 const CHECK_COMMAND: &str = "Check the command and the image of the service.";
+pub(crate) const CHANGE_CONSTRAINTS: &str = "Change the constraints of the service, or provide a \
+    node that satisfies them. `swarm service update --constraint-rm` removes one.";
 /// The output of a health check may be a whole page. `swarm inspect` of the task shows all of it.
 const OUTPUT_WIDTH_MAX: usize = 300;
 
@@ -258,9 +260,7 @@ fn explain_exit(code: &str, detail: &str) -> Reason {
 fn placement_advice(filter: Filter) -> &'static str {
     match filter {
         Filter::Resource => "Lower the reservations of the service, or add a node.",
-        Filter::Constraint => {
-            "Change the constraints of the service, or provide a node that satisfies them."
-        }
+        Filter::Constraint => CHANGE_CONSTRAINTS,
         Filter::Platform => "Use an image for the platform of the nodes.",
         Filter::DiskFull => "Free some disk space on a node. `swarm doctor` names what takes it.",
         Filter::Plugin => "Install the plugin on a node.",
@@ -273,7 +273,8 @@ fn placement_advice(filter: Filter) -> &'static str {
         }
         Filter::OutdatedAgent => "Upgrade the nodes.",
         Filter::HostAddress => {
-            "Change the address of the port, or make room on the node that has it."
+            "Change the address of the port and run `swarm stack deploy`, or make room on the node \
+             that has it."
         }
         Filter::HostPort | Filter::MaxReplicas => "Run fewer replicas, or add a node.",
         Filter::Ready => "Start or activate a node.",

@@ -140,7 +140,7 @@ fn measure_outage(tally: &ServiceTally, kind: FaultKind) -> u32 {
 /// A global service has no waiting task that could explain this.
 fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
     let title = format!("{} runs on no node", service.current.spec.name);
-    let advice = "Change the constraints of the service, or provide a node that satisfies them.";
+    let advice = crate::reasons::CHANGE_CONSTRAINTS;
     Problem::of_service(
         service,
         now,

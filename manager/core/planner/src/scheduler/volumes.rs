@@ -355,6 +355,14 @@ impl<'a> TargetCheck<'a> {
             match filter {
                 Filter::Constraint if is_tied_elsewhere => VolumeError::Tied { node, service },
                 Filter::Constraint => VolumeError::Constrained { node, service },
+                // A lost host keeps its address, so that a restore waits for the host that gets it.
+                Filter::HostAddress => VolumeError::Unfit {
+                    node,
+                    service,
+                    reason: "missing address of a port; give a node that address, deploy the \
+                             service with another one, or restore the data without it after \
+                             `swarm node rm` of a lost host that has it",
+                },
                 _ => VolumeError::Unfit { node, service, reason: filter.describe() },
             }
         })?;

@@ -412,7 +412,9 @@ impl TargetChoice<'_> {
 
         placement.check(&successors, target).map_err(|error| match error {
             VolumeError::Constrained { node, service } | VolumeError::Tied { node, service } => {
-                VolumeError::Unfit { node, service, reason: "scheduling constraints not satisfied" }
+                let reason = "scheduling constraints not satisfied; `swarm service update \
+                              --constraint-rm` removes one";
+                VolumeError::Unfit { node, service, reason }
             }
             other => other,
         })

@@ -316,6 +316,31 @@ fn nested_binds_of_two_stacks_return_together() {
 }
 
 #[test]
+fn a_restore_that_waits_for_a_name_or_an_address_names_the_remedy() {
+    for has_port in [true, false] {
+        let mut world = World::with_nodes(1);
+        world.edit_node("n1", |node| node.host_addresses = vec![[192, 0, 2, 1].into()]);
+        let mut world = restored(saved(world.service_with("db", 1, |spec| {
+            if has_port {
+                label(swarm_types::bound_ports::PUBLISH_LABEL, "192.0.2.1:80:80")(spec);
+            } else {
+                constrain(&["node.hostname==n1"])(spec);
+            }
+            bind(spec, "/data");
+        })));
+        world.add_node("n2");
+        world.down("n1");
+
+        assert_eq!(recover(&mut world), "");
+
+        let volume = world.state.volumes().named("/data").unwrap();
+        let obstacle = &volume.copies[&world.node_id("n1")].recovery.as_ref().unwrap().obstacle;
+        let remedy = if has_port { "`swarm node rm`" } else { "--constraint-rm" };
+        assert!(obstacle.contains(remedy), "{obstacle}");
+    }
+}
+
+#[test]
 fn a_host_name_follows_the_data_only_with_the_label() {
     for (name, expected) in [(TIED_LABEL, "/data@n1#1 to n2"), ("other", "")] {
         let mut world = restored(saved(World::with_nodes(1).service_with("db", 1, |spec| {
