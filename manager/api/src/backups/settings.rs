@@ -20,6 +20,7 @@ use swarm_state::{
 use swarm_types::{
     Version,
     backups::{
+        BackupLocation,
         epochs::EpochRecord,
         policy::{DEFAULT_MIN_AGE, DEFAULT_SCHEDULE, DEFAULT_TIMEZONE},
         status::{BackupEnableRequest, BackupSettingsStatus},
@@ -94,6 +95,12 @@ async fn prepare_target(
     body: &BackupEnableRequest,
     settings: &BackupSettings,
 ) -> ApiResult<PreparedTarget> {
+    if is_directory_without_states(context, settings).await {
+        // The refusal of a mistyped path must come before the creation of a repository there.
+        let view = request.authorize(linearizable_state(&context.store).await?)?;
+        plan_enable(&view, body, &PreparedTarget::default())?;
+    }
+
     run_operation(context, settings, Operation::Prepare).await?;
     let survey_all = Operation::Survey { known: BTreeSet::new() };
     let survey = run_operation(context, settings, survey_all).await?.survey;
@@ -129,6 +136,16 @@ async fn prepare_target(
     target.ownership.claim = Some(claim);
     target.ownership.lost_to = None;
     Ok(target)
+}
+
+/// Returns `false` if the listing fails, because the probe of the target explains that better.
+async fn is_directory_without_states(context: &Context, settings: &BackupSettings) -> bool {
+    if !matches!(settings.target.location(), Ok(BackupLocation::Directory(_))) {
+        return false;
+    }
+
+    let listing = run_operation(context, settings, Operation::ListIds).await;
+    listing.is_ok_and(|report| report.snapshot_ids.is_empty())
 }
 
 async fn run_operation(
