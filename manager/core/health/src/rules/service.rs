@@ -2,7 +2,7 @@
 
 use crate::{
     Health, Observations, Problem, Reason, ServiceTally, has_container, health_output, node_name,
-    reasons::to_redacted_sentence,
+    reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn measure_outage(tally: &ServiceTally, kind: FaultKind) -> u32 {
 /// A global service has no waiting task that could explain this.
 fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
     let title = format!("{} runs on no node", service.current.spec.name);
-    let advice = crate::reasons::CHANGE_CONSTRAINTS;
+    let advice = CHANGE_CONSTRAINTS;
     Problem::of_service(
         service,
         now,
