@@ -1,4 +1,5 @@
-//! Reads the variables, the labels and the volumes that a container inherits from its image.
+//! Reads the variables, the labels, the volumes and the health check that a container inherits
+//! from its image.
 //!
 //! A pull into the containerd store skips the layers that a loaded image has unpacked. The image
 //! then runs, but its inspection has an empty config and an empty `RootFS`, which the model
@@ -43,6 +44,7 @@ pub(super) async fn read_image_settings(
     let config = inspected?.config.unwrap_or_default();
     Ok(ImageConfig {
         env: config.env,
+        healthcheck: config.healthcheck,
         labels: config.labels,
         volumes: config.volumes,
         ..ImageConfig::default()

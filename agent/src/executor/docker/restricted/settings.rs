@@ -1,7 +1,8 @@
 //! Overrides the defaults of the engine and of the image that would give a restricted container
 //! rights. Does no I/O.
 
-use swarm_engine::models::{ContainerCreateBody, ImageConfig};
+use swarm_engine::models::{ContainerCreateBody, HealthConfig, ImageConfig};
+use swarm_types::Nanos;
 
 /// NVIDIA's runtime reads these variables as root on the host.
 const RUNTIME_VARIABLES: [&str; 2] = ["NVIDIA_", "DOCKER_RESOURCE_"];
@@ -10,6 +11,8 @@ const HARMLESS_VARIABLES: [&str; 2] = ["NVIDIA_DRIVER_CAPABILITIES", "NVIDIA_REQ
 const VISIBLE_DEVICES: &str = "NVIDIA_VISIBLE_DEVICES";
 /// The agent, Docker's tools and proxies act on these labels of a container.
 const RESERVED_LABELS: [&str; 3] = ["com.docker.", "swarm.", "traefik."];
+/// Admission demands this of a spec. The engine starts each check outside the task's limits.
+const HEALTH_INTERVAL_MIN: Nanos = 1_000_000_000;
 
 /// Keeps what `body` sets, because admission has checked the spec.
 pub(crate) fn restrict_settings(body: &mut ContainerCreateBody, image: &ImageConfig) {
@@ -40,6 +43,24 @@ pub(crate) fn restrict_settings(body: &mut ContainerCreateBody, image: &ImageCon
         if has_prefix(&key.to_ascii_lowercase(), &RESERVED_LABELS) {
             body.labels.get_or_insert_default().entry(key.clone()).or_default();
         }
+    }
+
+    if let Some(of_image) = &image.healthcheck {
+        limit_health_intervals(body, of_image);
+    }
+}
+
+/// The engine takes each interval that the spec leaves empty from the image. 0 means its default.
+fn limit_health_intervals(body: &mut ContainerCreateBody, of_image: &HealthConfig) {
+    let is_too_short = |interval: Option<Nanos>| {
+        interval.is_some_and(|time| time != 0 && time < HEALTH_INTERVAL_MIN)
+    };
+
+    if is_too_short(of_image.interval) {
+        body.healthcheck.get_or_insert_default().interval.get_or_insert(HEALTH_INTERVAL_MIN);
+    }
+    if is_too_short(of_image.start_interval) {
+        body.healthcheck.get_or_insert_default().start_interval.get_or_insert(HEALTH_INTERVAL_MIN);
     }
 }
 
@@ -77,6 +98,22 @@ mod tests {
             restricted(json!({"Labels": {"com.docker.stack.namespace": "shop"}}), image),
             expected
         );
+    }
+
+    #[test]
+    fn an_image_sets_no_health_interval_below_a_second() {
+        let second = HEALTH_INTERVAL_MIN;
+        for (of_spec, of_image, expected) in [
+            (Value::Null, json!({"Interval": 1}), json!({"Interval": second})),
+            (Value::Null, json!({"StartInterval": -1}), json!({"StartInterval": second})),
+            (Value::Null, json!({"Interval": second, "StartInterval": 0}), Value::Null),
+            (json!({"Interval": 5}), json!({"Interval": 1}), json!({"Interval": 5})),
+        ] {
+            let body =
+                restricted(json!({"Healthcheck": of_spec}), json!({"Healthcheck": of_image}));
+
+            assert_eq!(body["Healthcheck"], expected, "{of_spec} {of_image}");
+        }
     }
 
     #[test]
