@@ -309,6 +309,7 @@ impl Gateway {
                 containers.inspect(target).await.map(relay)
             }
             Handler::StartContainer => containers.start(request, target, name).await,
+            Handler::CopyFiles => containers.copy_files(request, target, name).await,
             Handler::Commit => containers.commit(request, target).await,
             Handler::DiskUsage => containers.disk_usage(target).await.map(relay),
             Handler::ListContainersWithTimes => {

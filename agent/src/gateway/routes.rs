@@ -79,11 +79,11 @@ const ROUTES: &[Route] = &[
     route("GET", "/containers/{container}/stats", ALL, Engine).remote(HOST_CLUSTER, None),
     route("POST", "/containers/{container}/wait", ALL, Engine).remote(HOST_CLUSTER, None),
     route("POST", "/containers/{container}/resize", ALL, Engine).remote(HOST_CLUSTER, None),
-    route("HEAD", "/containers/{container}/archive", ALL, Engine).remote(HOST_CLUSTER, None),
+    route("HEAD", "/containers/{container}/archive", ALL, CopyFiles).remote(HOST_CLUSTER, None),
     // These add an event. The request reader turns a `POST` for a raw stream into a `CONNECT`.
-    route("GET", "/containers/{container}/archive", ALL, Engine)
+    route("GET", "/containers/{container}/archive", ALL, CopyFiles)
         .remote(HOST_CLUSTER, Some("copy-from")),
-    route("PUT", "/containers/{container}/archive", ALL, Engine)
+    route("PUT", "/containers/{container}/archive", ALL, CopyFiles)
         .remote(HOST_CLUSTER, Some("copy-to")),
     route("GET", "/containers/{container}/logs", ALL, Engine).remote(HOST_CLUSTER, Some("logs")),
     route("GET", "/containers/{container}/top", ALL, Engine).remote(HOST_CLUSTER, Some("top")),
@@ -219,6 +219,7 @@ pub(super) enum Handler {
     ListContainers,
     InspectContainer,
     StartContainer,
+    CopyFiles,
     Commit,
     DiskUsage,
     ListContainersWithTimes,

@@ -4,8 +4,8 @@
 use crate::{
     network::RESOLV_CONF,
     task_labels::{
-        LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_STACK, LABEL_TASK_ID,
-        parse_ports,
+        LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_RESTRICTED_BINDS,
+        LABEL_STACK, LABEL_TASK_ID, parse_ports,
     },
 };
 use serde_json::{Value, json};
@@ -119,6 +119,7 @@ fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
 
     labels.remove(LABEL_CREATOR);
     labels.remove(LABEL_NETWORKS);
+    labels.remove(LABEL_RESTRICTED_BINDS);
     labels.remove(LABEL_STACK);
 
     // A container of a committed task inherits the label of the ports, but not the ports.

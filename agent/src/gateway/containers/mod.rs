@@ -14,7 +14,7 @@ use super::{
     backends::engine::PassThrough as _,
     http::{
         filters::Filters,
-        reply::{Body, parse_success},
+        reply::{Body, parse_success, relay},
         status::ApiError,
         target::{Target, parameter, percent_encoded},
     },
@@ -27,11 +27,11 @@ use super::{
 };
 use crate::{
     backend::BufferedResponse,
-    executor::docker::TaskFiles,
-    task_labels::{LABEL_IMAGE, LABEL_NODE_ID, LABEL_TASK_ID},
+    executor::docker::{TaskFiles, recheck_binds},
+    task_labels::{LABEL_IMAGE, LABEL_NODE_ID, LABEL_RESTRICTED_BINDS, LABEL_TASK_ID},
 };
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Value, value::RawValue};
 use std::collections::BTreeMap;
@@ -125,6 +125,29 @@ impl ContainerApi {
         }
 
         self.engine.forward(request, &target.with_query(query)).await
+    }
+
+    /// Serves `docker cp`. The engine mounts the binds again for each copy, and follows the links
+    /// that have appeared in their sources since the start.
+    pub(crate) async fn copy_files(
+        &self,
+        request: Request<Incoming>,
+        target: &Target,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        let inspection = self.engine.inspect_container(name).response().await?;
+        if !inspection.status.is_success() {
+            return Ok(relay(inspection));
+        }
+
+        let inspected: Value = parse_success(&inspection).unwrap_or_default();
+        if let Some(binds) = inspected["Config"]["Labels"][LABEL_RESTRICTED_BINDS].as_str() {
+            recheck_binds(binds)
+                .await
+                .map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))?;
+        }
+
+        self.engine.forward(request, target).await
     }
 
     async fn fetch_edited(

@@ -11,6 +11,8 @@ mod mounts;
 pub(super) mod networks;
 mod settings;
 
+pub(crate) use mounts::recheck_binds;
+
 use super::image_settings;
 use crate::{
     executor::{ContainerConfig, ExecutorError},
@@ -51,6 +53,7 @@ pub(super) async fn restrict_body(
 
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);
+    mounts::record_binds(&config.spec.mounts, body);
     settings::restrict_settings(body, &image);
     Ok(())
 }

@@ -5,12 +5,12 @@ use super::{binds::check_bind, grant_hint::grant_hint};
 use crate::{
     blocking::run_blocking,
     executor::{ContainerConfig, ExecutorError},
-    task_labels::LABEL_VOLUME_OWNER,
+    task_labels::{LABEL_RESTRICTED_BINDS, LABEL_VOLUME_OWNER},
 };
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 use swarm_engine::{
     Engine,
-    models::{Volume, VolumeCreateRequest},
+    models::{ContainerCreateBody, Volume, VolumeCreateRequest},
 };
 use swarm_protocol::restriction::{Restriction, has_stack_prefix, is_system_path};
 use swarm_types::{
@@ -39,15 +39,8 @@ pub(super) async fn ensure_mounts(
             && let Some(restriction) = config.restriction.clone()
         {
             let source = mount.source.clone();
-            let checked =
-                run_blocking(move || check_bind(Path::new(&source), &restriction, is_system_path))
-                    .await;
-            checked.map_err(|reason| {
-                ExecutorError::Rejected(format!(
-                    "invalid bind mount source {}: {reason}",
-                    mount.source
-                ))
-            })?;
+            let checked = run_blocking(move || check_source(&source, &restriction)).await;
+            checked.map_err(ExecutorError::Rejected)?;
         }
 
         if let Some(claim) =
@@ -58,6 +51,39 @@ pub(super) async fn ensure_mounts(
         }
     }
     Ok(())
+}
+
+/// Labels the container of a restricted task for [`recheck_binds`].
+pub(super) fn record_binds(mounts: &[Mount], body: &mut ContainerCreateBody) {
+    let sources: BTreeSet<&str> = mounts
+        .iter()
+        .filter(|mount| mount.kind == MountType::Bind)
+        .map(|mount| mount.source.as_str())
+        .collect();
+    if sources.is_empty() {
+        return;
+    }
+
+    let text = serde_json::json!(sources).to_string();
+    body.labels.get_or_insert_default().insert(LABEL_RESTRICTED_BINDS.to_owned(), text);
+}
+
+/// Checks that no link has appeared in the binds of an existing container. Takes the value of its
+/// label [`LABEL_RESTRICTED_BINDS`].
+pub(crate) async fn recheck_binds(label: &str) -> Result<(), String> {
+    // Another value comes from the image of a container that has no restricted binds.
+    let sources: Vec<String> = serde_json::from_str(label).unwrap_or_default();
+
+    // The start has checked the grants of other stacks, and admission keeps them apart.
+    let restriction = Restriction::default();
+    run_blocking(move || sources.iter().try_for_each(|source| check_source(source, &restriction)))
+        .await
+}
+
+/// Blocks.
+fn check_source(source: &str, restriction: &Restriction) -> Result<(), String> {
+    check_bind(Path::new(source), restriction, is_system_path)
+        .map_err(|reason| format!("invalid bind mount source {source}: {reason}"))
 }
 
 /// A volume that a stack takes for its own because of its name.
@@ -141,6 +167,29 @@ impl<'a> VolumeClaim<'a> {
 mod tests {
     use super::*;
     use swarm_types::access::{Grant, Grants};
+
+    #[tokio::test]
+    async fn a_copy_is_refused_once_the_source_of_a_bind_has_become_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        let source = root.join("granted");
+        std::fs::create_dir(&source).unwrap();
+        let bind = Mount {
+            kind: MountType::Bind,
+            source: source.display().to_string(),
+            ..Mount::default()
+        };
+        let mut body = ContainerCreateBody::default();
+        record_binds(&[bind], &mut body);
+        let labels = body.labels.unwrap();
+        let label = &labels[LABEL_RESTRICTED_BINDS];
+        assert_eq!(recheck_binds(label).await, Ok(()));
+
+        std::fs::remove_dir(&source).unwrap();
+        std::os::unix::fs::symlink(&root, &source).unwrap();
+
+        assert!(recheck_binds(label).await.unwrap_err().contains("is a symbolic link"));
+    }
 
     #[test]
     fn a_stack_gets_only_its_own_and_granted_volumes() {
