@@ -84,12 +84,13 @@ pub fn start_move(
     let tolerated = if target.is_some() { TargetCopy::OfLeftSlot } else { TargetCopy::Forbidden };
     let mut check = |node: &Node| -> Result<(), VolumeError> {
         check_target(state, &volumes, source, node, tolerated)?;
+        require_no_replaced_bind(state, &successors, node.id())?;
         placement.check(&successors, node)
     };
 
     let target = match target {
         Some(target) if target.id() == source => {
-            return Err(VolumeError::Occupied {
+            return Err(VolumeError::AlreadyOnNode {
                 volume: name.to_owned(),
                 node: state.hostname(source),
             });
@@ -277,6 +278,28 @@ fn is_of_left_slot(source: &VolumeCopy, target: &VolumeCopy) -> bool {
 
     let started = target.slots.get(&left.service);
     started.is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
+}
+
+/// The records do not bind the successors of a move, so the move must keep them off a kept copy.
+///
+/// For example, the operator has copied `/srv/db` from n1 to n2, and adopted it there. A move of
+/// the task's volume back to n1 would let it write the old folder, while the backups read that of
+/// n2.
+pub(crate) fn require_no_replaced_bind<'t>(
+    state: &State,
+    tasks: impl IntoIterator<Item = &'t Task>,
+    target: NodeId,
+) -> Result<(), VolumeError> {
+    let names = tasks.into_iter().flat_map(|task| slot_data(state, task.spec, task.slot));
+
+    for path in names.filter(|name| is_bind_path(name)) {
+        let on_target = state.volumes().named(&path).and_then(|bind| bind.state_on(target));
+        if on_target == Some(CopyState::Kept) {
+            return Err(VolumeError::ReplacedBind { path, node: state.hostname(target) });
+        }
+    }
+
+    Ok(())
 }
 
 pub(crate) fn require_no_global_user(

@@ -45,6 +45,8 @@ pub enum VolumeError {
     GlobalUser(String),
     #[error("node {node} already has a volume {volume}")]
     Occupied { volume: String, node: String },
+    #[error("volume {volume} is already on node {node}")]
+    AlreadyOnNode { volume: String, node: String },
     #[error("volume {volume} on node {node} has the data of another replica of service {service}")]
     Sibling { volume: String, service: String, node: String },
     #[error(
@@ -52,6 +54,12 @@ pub enum VolumeError {
          copy it yourself, and run `swarm volume adopt --force {0} NODE`"
     )]
     Bind(String),
+    #[error(
+        "a task would start on the replaced files in {path} on node {node}, which get no backup: \
+         scale its service to 0, copy the current files there, \
+         run `swarm volume adopt --force {path} {node}`, and repeat the move"
+    )]
+    ReplacedBind { path: String, node: String },
     #[error(
         "volume {volume} on node {node} is older than the current data, and lacks its writes \
          since {since}: to start its tasks without them, add --force"

@@ -435,7 +435,7 @@ fn a_target_that_cannot_run_all_users_stops_no_task() {
     );
     world.edit_node("n2", |node| node.api.description.resources.memory_bytes = 4 * GIB);
     assert!(start(&mut world, "data", "n2").unwrap_err().ends_with("insufficient resources"));
-    assert_eq!(start(&mut world, "data", "n1").unwrap_err(), "node n1 already has a volume data");
+    assert_eq!(start(&mut world, "data", "n1").unwrap_err(), "volume data is already on node n1");
     let before = world.tasks("db");
     start(&mut world, "data", "n3").unwrap();
     assert!(start(&mut world, "data", "n3").unwrap_err().starts_with("volume data is moving"));

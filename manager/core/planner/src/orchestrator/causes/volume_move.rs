@@ -17,7 +17,10 @@ use crate::{
     sidecars::sidecar_tasks,
     slots::SlotKey,
     specs::defaults::PROGRESS_DEADLINE,
-    volume_moves::{moves::require_no_global_user, restore_outcome::fail_restore},
+    volume_moves::{
+        moves::{require_no_global_user, require_no_replaced_bind},
+        restore_outcome::fail_restore,
+    },
     volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
@@ -107,7 +110,11 @@ impl<'a> MovePass<'_, 'a> {
             return Ok(*phase);
         }
 
+        // The services and the records may have changed since the start of the move.
         require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
+        require_no_replaced_bind(state, successors.iter().map(|&(_, task)| &**task), *target)
+            .map_err(|error| error.to_string())?;
+
         let mut running = old_nodes()
             .flat_map(|node| group_users(state, volumes, node))
             .filter(|task| is_on_node(task));

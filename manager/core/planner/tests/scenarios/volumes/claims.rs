@@ -281,6 +281,28 @@ fn a_copy_that_is_empty_or_forgotten_is_no_problem() {
 }
 
 #[test]
+fn a_move_starts_no_task_on_a_bind_that_was_replaced() {
+    let spec = both(sticky("files"), bind("/srv/db"));
+    let mut world = searched(World::with_nodes(2).service_with("db", 1, spec), &[]);
+    assert_eq!(location(&mut world, "db.1"), "n1");
+    world.scale("db", 0);
+    world.settle();
+    for name in ["/srv/db", "files"] {
+        let changes = adopt_volume(&world.state, name, world.node("n2"), "", world.now).unwrap();
+        world.commit(Actor::Operator, changes);
+    }
+    let changes = forget_volume(&world.state, "files", "n1", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+    world.scale("db", 1);
+    world.settle();
+    assert_eq!(location(&mut world, "db.1"), "n2");
+
+    let refusal = start(&mut world, "files", "n1").unwrap_err();
+
+    assert!(refusal.contains("swarm volume adopt --force /srv/db n1"), "{refusal}");
+}
+
+#[test]
 fn only_the_value_false_ends_stickiness() {
     let mut world = database();
     world.update("db", |spec| spec.labels.clear());
