@@ -7,7 +7,7 @@ use swarm_admission::{
     commit::require_cluster,
     status::{ApiResult, json},
 };
-use swarm_health::check_missing_backups;
+use swarm_health::{advise_absent_node, check_missing_backups};
 use swarm_monitoring::ClusterSurvey;
 use swarm_nodes::relay::{Diagnose, Selection};
 use swarm_protocol::DiagnoseRequest;
@@ -64,10 +64,7 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
 
 /// The state explains a node that is down.
 fn describe_silent_node(node: &Node) -> Option<Finding> {
-    let advice = format!(
-        "Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone",
-        node.id()
-    );
+    let advice = advise_absent_node(node);
     match node.api.status.state {
         NodeState::Ready => Some(Finding::error(
             "node",

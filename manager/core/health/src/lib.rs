@@ -54,7 +54,10 @@ pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
 pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
-pub use rules::{find_problems, nodes::merge_nodes};
+pub use rules::{
+    find_problems,
+    nodes::{advise_absent_node, merge_nodes},
+};
 pub use slots::{
     Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, probation,
     slot_holders, slot_key, slot_rank,

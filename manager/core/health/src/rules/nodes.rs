@@ -10,7 +10,7 @@ use swarm_planner::volume_moves::plan_node_restore;
 use swarm_state::{Node, State};
 use swarm_template::human;
 use swarm_types::{
-    Availability, Finding, NodeState, Severity, Timestamp, status_text::without_proxy_prefix,
+    Availability, Finding, NodeState, Role, Severity, Timestamp, status_text::without_proxy_prefix,
 };
 
 /// An agent needs less time for a join, a restart or a change of its manager.
@@ -100,6 +100,19 @@ fn rank(problem: &Problem) -> impl Ord {
         .map(|node| (problem.check != "node", &problem.check, NaturalOrder(&node.name)))
 }
 
+/// Returns the advice for a node that has no session with a manager.
+#[must_use]
+pub fn advise_absent_node(node: &Node) -> String {
+    let id = node.id();
+    let removal = match node.api.spec.role {
+        // `node rm` refuses a member of Raft, even with `--force`.
+        Role::Manager => format!("`swarm node demote {id}` and then `swarm node rm {id}`"),
+        Role::Worker => format!("`swarm node rm {id}`"),
+    };
+
+    format!("Run `swarm doctor` on that host, or {removal} if the host is gone")
+}
+
 /// Returns the sentence for a node that is down, if a backup can bring some of its data back.
 fn advise_node_restore(state: &State, node: &Node) -> Option<String> {
     state.backups().settings()?;
@@ -114,12 +127,7 @@ fn advise_node_restore(state: &State, node: &Node) -> Option<String> {
 
 fn check_status(state: &State, node: &Node, now: Timestamp) -> Option<Problem> {
     let status = &node.api.status;
-    let advice = || {
-        format!(
-            "Run `swarm doctor` on that host, or `swarm node rm {}` if the host is gone",
-            node.id()
-        )
-    };
+    let advice = || advise_absent_node(node);
 
     let finding = match status.state {
         NodeState::Down => {

@@ -4,7 +4,7 @@ use crate::world::{START, World};
 use swarm_health::merge_nodes;
 use swarm_state::{Cluster, Object, Rehearsal};
 use swarm_types::{
-    Availability, ClusterId, Finding, GenericResource, NodeDevice, NodeState, TaskState,
+    Availability, ClusterId, Finding, GenericResource, NodeDevice, NodeState, Role, TaskState,
     access::UserRole,
     hosts::{HostAddress, OtherHost},
 };
@@ -23,6 +23,23 @@ fn a_node_that_is_down_is_an_error_unless_it_is_drained() {
     world.edit_node("n1", |node| node.status.state = NodeState::Down);
     world.edit_node("n2", |node| node.status.state = NodeState::Down);
     assert_eq!(world.report(0), "Error node: n2 is down\nWarning node: n1 is down");
+}
+
+#[test]
+fn only_the_removal_of_a_dead_manager_starts_with_its_demotion() {
+    for (role, needs_demotion) in [(Role::Manager, true), (Role::Worker, false)] {
+        let mut world = World::new();
+        world.edit_node("n1", |node| {
+            node.spec.role = role;
+            node.status.state = NodeState::Down;
+        });
+
+        let problems = world.problems(&world.admin(), 0);
+
+        let advice = &problems[0].advice;
+        assert_eq!(advice.contains("`swarm node demote "), needs_demotion, "{advice}");
+        assert!(advice.contains("`swarm node rm "), "{advice}");
+    }
 }
 
 #[test]
