@@ -4,7 +4,7 @@ use super::key_file::{ensure_key_file, read_key};
 use super::target::resolve_target;
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, values};
-use crate::error::CliResult;
+use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::times::to_seconds_text;
 use swarm_client::paths;
@@ -49,7 +49,15 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
     // A new file would look like the key of the existing backups.
     let needs_old_key = !force && sources.iter().any(|source| source.snapshot_count > 0);
     let is_new_key = !needs_old_key && ensure_key_file(path)?;
-    let key = read_key(path)?;
+    let key = match read_key(path) {
+        Err(error) if needs_old_key => {
+            return Err(CliError::new(format!(
+                "{error}\nThis swarm has backups already. Pass their key file, or --force to \
+                 start again in an empty target."
+            )));
+        }
+        read => read?,
+    };
 
     let request = BackupEnableRequest {
         target,
