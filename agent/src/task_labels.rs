@@ -23,8 +23,9 @@ pub(crate) const LABEL_IMAGE: &str = "com.docker.swarm.image";
 /// `com.docker.stack.namespace` proves nothing.
 pub(crate) const LABEL_STACK: &str = "com.docker.swarm.stack";
 
-/// The sources of the binds of a restricted task, as a JSON array. Set only if it has one. The
-/// engine's list of mounts also has those of the agent, which may pass links.
+/// The sources of the binds of a restricted task, as a JSON object whose values say whether the
+/// bind is protected. Set only if the task has a bind. The engine's list of mounts also has those
+/// of the agent, which may pass links.
 pub(crate) const LABEL_RESTRICTED_BINDS: &str = "com.docker.swarm.restricted-binds";
 
 pub(crate) use swarm_protocol::restriction::LABEL_VOLUME_OWNER;

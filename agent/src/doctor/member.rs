@@ -2,6 +2,7 @@
 //! results.
 
 use super::{
+    binds::{BindCheck, list_granted_binds},
     docker_swarm::check_vni_rules,
     host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
@@ -54,6 +55,7 @@ pub(crate) struct MemberChecks {
     networks: Networks,
     config: watch::Receiver<NetworkConfig>,
     prober: Prober,
+    binds: BindCheck,
     failed_paths: watch::Sender<NamedPaths>,
 }
 
@@ -70,6 +72,7 @@ impl MemberChecks {
             host,
             managers,
             prober: Prober::new(networks.prefix),
+            binds: BindCheck::default(),
             networks,
             config,
             failed_paths: watch::Sender::default(),
@@ -201,9 +204,11 @@ impl MemberChecks {
             findings
         };
         let former = self.host.check_former_tasks(Some(self.node_id));
-        let (host, former, rules, managers, data_path, avoided) = tokio::join!(
+        let granted = list_granted_binds(&self.config.borrow());
+        let (host, former, binds, rules, managers, data_path, avoided) = tokio::join!(
             self.host.check(),
             former,
+            self.binds.run(&self.host.engine, granted),
             check_vni_rules(self.networks.view()),
             self.managers.check_ports(self.node_id),
             data_path,
@@ -213,6 +218,7 @@ impl MemberChecks {
         [
             host,
             Vec::from_iter(former),
+            binds,
             rules,
             self.managers.check_session(),
             self.managers.check_manager_copies(),

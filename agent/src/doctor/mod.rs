@@ -9,6 +9,7 @@
 //! - A path counts as failed only if the leader confirms that the other node has a session.
 //! - The packet rate of the monitor does not depend on the number of nodes.
 
+mod binds;
 mod disk_usage;
 mod docker_swarm;
 mod engine_settings;

@@ -26,19 +26,35 @@ pub const SYSTEM_DIRS: [&str; 11] = [
 #[serde(default)]
 pub struct Restriction {
     pub stack: String,
-    /// Only the grants of volumes, images and host access.
+    /// Only the grants of volumes, binds, images and host access.
     pub grants: Grants,
     /// The task's networks that do not belong to its stack, including the ingress network.
     pub foreign_networks: BTreeSet<NetworkId>,
     /// The host paths that any restricted stack may write to, and that may contain the source of
     /// one of the task's binds.
     pub writable_binds: BTreeSet<String>,
+    /// The paths that the stack was granted since release 0.3.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub protected_binds: BTreeSet<String>,
+}
+
+impl Restriction {
+    /// Whether the node rejects this source if another party than root can replace a part of it.
+    #[must_use]
+    pub fn protects_bind(&self, source: &str) -> bool {
+        // As paths, `/srv//shop/` equals `/srv/shop`.
+        let source = Path::new(source);
+        self.protected_binds.iter().map(Path::new).any(|path| path == source)
+    }
 }
 
 /// Whether [`Restriction::grants`] includes the grant.
 #[must_use]
 pub fn is_node_grant(grant: &Grant) -> bool {
-    matches!(grant.kind, GrantKind::Volume | GrantKind::Image | GrantKind::HostAccess)
+    matches!(
+        grant.kind,
+        GrantKind::Volume | GrantKind::Bind | GrantKind::Image | GrantKind::HostAccess
+    )
 }
 
 /// The hosts of all nodes. Empty while the cluster has no restricted stack.

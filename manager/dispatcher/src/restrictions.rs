@@ -20,6 +20,7 @@ pub(crate) fn task_restriction(state: &State, task: &Task) -> Option<Arc<Restric
             .filter(|network| !owns_network(state, &policy.name, *network))
             .collect(),
         writable_binds: writable_binds(state, task),
+        protected_binds: policy.protected_binds.clone(),
     }))
 }
 

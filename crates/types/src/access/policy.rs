@@ -18,6 +18,10 @@ pub struct StackPolicy {
     /// then isolate all its services.
     pub restricted: bool,
     pub grants: Grants,
+    /// The paths of the binds that were granted since release 0.3. A node mounts one for a
+    /// restricted task only if root alone can replace its components.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub protected_binds: BTreeSet<String>,
     /// The limits. A resource without an entry is unlimited.
     pub quota: Amounts,
     /// The limit for the backups of the stack. Absent for the built-in default. The largest value
@@ -39,6 +43,7 @@ impl StackPolicy {
             name: name.to_owned(),
             restricted: false,
             grants: Grants::default(),
+            protected_binds: BTreeSet::new(),
             quota: Amounts::new(),
             backup_bytes: None,
             default_limits: DefaultLimits::default(),

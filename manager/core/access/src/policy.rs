@@ -4,7 +4,7 @@ use crate::{
     grants::{Bind, InvalidGrant, equals_root, is_stack_name, normalize_grant},
     quota::{format_amount, stack_usage},
 };
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 use swarm_planner::{
     backups::share_of,
     specs::{Constraint, ConstraintError},
@@ -69,6 +69,8 @@ pub fn update_policy(
         return Err(PolicyError::Name);
     }
 
+    let former_binds = Vec::from_iter(binds(&policy.grants));
+
     // A typing error in a revocation must not look like a success.
     for grant in &revoke.0 {
         if !policy.grants.0.remove(&normalize_grant(grant)?) {
@@ -94,6 +96,7 @@ pub fn update_policy(
         return Err(PolicyError::TooLarge);
     }
     binds(&added).try_for_each(|bind| check_nesting(state, policy, &bind))?;
+    protect_new_binds(policy, &former_binds, &added);
 
     policy.quota.retain(|resource, _| !unlimited.contains(resource));
     policy.quota.extend(quota);
@@ -141,6 +144,25 @@ pub fn update_policy(
 
 fn binds(grants: &Grants) -> impl Iterator<Item = Bind> {
     grants.values(GrantKind::Bind).filter_map(Bind::parse)
+}
+
+/// A script that repeats a grant of release 0.2 protects nothing, because the nodes could then
+/// reject the tasks of a running stack.
+fn protect_new_binds(policy: &mut StackPolicy, former: &[Bind], added: &Grants) {
+    for bind in binds(added) {
+        let was_granted = former
+            .iter()
+            .any(|old| old.path == bind.path && (old.is_writable || !bind.is_writable));
+        if !was_granted {
+            policy.protected_binds.insert(bind.path);
+        }
+    }
+
+    // The replicas keep a revoked bind, so its path stays protected while the set has room.
+    if policy.protected_binds.len() > ENTRIES_MAX {
+        let granted: BTreeSet<String> = binds(&policy.grants).map(|bind| bind.path).collect();
+        policy.protected_binds.retain(|path| granted.contains(path));
+    }
 }
 
 /// A node checks a path for symbolic links before the engine mounts it. A task that writes to a

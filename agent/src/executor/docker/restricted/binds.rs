@@ -17,7 +17,7 @@ use swarm_protocol::restriction::Restriction;
 
 /// The kernel's limit for one path.
 const LINKS_MAX: usize = 40;
-const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
+pub(super) const WRITABLE_BY_GROUP_OR_OTHERS: u32 = 0o022;
 
 /// The engine resolves the path again at the start and for each `docker cp`. Blocks.
 pub(super) fn check_bind(
@@ -29,17 +29,12 @@ pub(super) fn check_bind(
         return Err("a restricted stack cannot use `..`".to_owned());
     }
 
-    let resolve = |path: &Path| {
-        ResolvedPath::of(path)
-            .map_err(|error| format!("cannot resolve {}: {error}", path.display()))
-    };
-    let ResolvedPath { real, links, entries } = resolve(source)?;
+    let resolved = ResolvedPath::of(source)
+        .map_err(|error| format!("cannot resolve {}: {error}", source.display()))?;
+    let ResolvedPath { real, links, .. } = &resolved;
 
     for granted in &restriction.writable_binds {
-        // A task cannot mount a path that does not resolve.
-        let parent =
-            resolve(Path::new(granted)).map_or_else(|_| granted.into(), |resolved| resolved.real);
-        if entries.iter().any(|entry| entry.starts_with(&parent) && *entry != parent) {
+        if resolved.passes_below(&ResolvedPath::real_or_literal(Path::new(granted))) {
             return Err(format!(
                 "a restricted stack may write to {granted}, and could replace the source with a \
                  symbolic link"
@@ -50,7 +45,7 @@ pub(super) fn check_bind(
     let is_protected =
         |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & WRITABLE_BY_GROUP_OR_OTHERS == 0);
     let may_follow = |link: &Path| {
-        is_system_path(link) && is_system_path(&real) && link.parent().is_some_and(is_protected)
+        is_system_path(link) && is_system_path(real) && link.parent().is_some_and(is_protected)
     };
     if let Some(link) = links.iter().find(|link| !may_follow(link)) {
         return Err(format!(
@@ -65,18 +60,28 @@ pub(super) fn check_bind(
 }
 
 #[derive(Default)]
-struct ResolvedPath {
+pub(super) struct ResolvedPath {
     /// May not exist.
     real: PathBuf,
     links: Vec<PathBuf>,
     /// Each entry of a directory that the kernel looks up.
-    entries: Vec<PathBuf>,
+    pub(super) entries: Vec<PathBuf>,
 }
 
 impl ResolvedPath {
-    fn of(path: &Path) -> io::Result<Self> {
+    pub(super) fn of(path: &Path) -> io::Result<Self> {
         let mut resolved = Self::default();
         resolved.append(path).map(|()| resolved)
+    }
+
+    /// For the source of another mount. No task can mount a path that does not resolve.
+    pub(super) fn real_or_literal(path: &Path) -> PathBuf {
+        Self::of(path).map_or_else(|_| path.to_owned(), |resolved| resolved.real)
+    }
+
+    /// Whether a writer of `directory` can replace a component of this path.
+    pub(super) fn passes_below(&self, directory: &Path) -> bool {
+        self.entries.iter().any(|entry| entry.starts_with(directory) && entry != directory)
     }
 
     fn append(&mut self, path: &Path) -> io::Result<()> {

@@ -4,6 +4,7 @@
 //! Invariant: the assignment says which stack a task belongs to. The labels of containers and
 //! images never do.
 
+mod bind_parents;
 mod binds;
 mod grant_hint;
 pub(super) mod images;
@@ -11,6 +12,7 @@ mod mounts;
 pub(super) mod networks;
 mod settings;
 
+pub(crate) use bind_parents::{WritableMount, check_parents, list_writable_mounts};
 pub(crate) use mounts::recheck_binds;
 
 use super::image_settings;
@@ -53,7 +55,7 @@ pub(super) async fn restrict_body(
 
     let requested = body.image.replace(reference).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), requested);
-    mounts::record_binds(&config.spec.mounts, body);
+    mounts::record_binds(&config.spec.mounts, restriction, body);
     settings::restrict_settings(body, &image);
     Ok(())
 }

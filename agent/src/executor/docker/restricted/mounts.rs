@@ -1,15 +1,19 @@
 //! Checks that the source of a bind is one that no restricted task controls, and that a volume
 //! belongs to the stack that mounts it.
 
-use super::{binds::check_bind, grant_hint::grant_hint};
+use super::{
+    bind_parents::{WritableMount, check_parents, list_writable_mounts},
+    binds::check_bind,
+    grant_hint::grant_hint,
+};
 use crate::{
     blocking::run_blocking,
     executor::{ContainerConfig, ExecutorError},
     task_labels::{LABEL_RESTRICTED_BINDS, LABEL_VOLUME_OWNER},
 };
-use std::{collections::BTreeSet, path::Path};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 use swarm_engine::{
-    Engine,
+    Engine, EngineError,
     models::{ContainerCreateBody, Volume, VolumeCreateRequest},
 };
 use swarm_protocol::restriction::{Restriction, has_stack_prefix, is_system_path};
@@ -20,6 +24,9 @@ use swarm_types::{
 use swarm_volumes::had_driver_options;
 
 const LOCAL_DRIVER: &str = "local";
+
+/// The sources of the binds of a task, each with the result of [`Restriction::protects_bind`].
+type BindSources = BTreeMap<String, bool>;
 
 /// Also creates the stack's volumes. The engine responds to that with the existing volume, so no
 /// other stack can come in between.
@@ -34,15 +41,13 @@ pub(super) async fn ensure_mounts(
         None => &[],
     };
 
-    for mount in config.spec.mounts.iter().chain(of_primary) {
-        if mount.kind == MountType::Bind
-            && let Some(restriction) = config.restriction.clone()
-        {
-            let source = mount.source.clone();
-            let checked = run_blocking(move || check_source(&source, &restriction)).await;
-            checked.map_err(ExecutorError::Rejected)?;
-        }
+    if let Some(restriction) = &config.restriction {
+        let sources = list_sources(config.spec.mounts.iter().chain(of_primary), restriction);
+        let verdict = check_binds(engine, sources, Arc::clone(restriction)).await?;
+        verdict.map_err(ExecutorError::Rejected)?;
+    }
 
+    for mount in config.spec.mounts.iter().chain(of_primary) {
         if let Some(claim) =
             VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref())
         {
@@ -54,12 +59,12 @@ pub(super) async fn ensure_mounts(
 }
 
 /// Labels the container of a restricted task for [`recheck_binds`].
-pub(super) fn record_binds(mounts: &[Mount], body: &mut ContainerCreateBody) {
-    let sources: BTreeSet<&str> = mounts
-        .iter()
-        .filter(|mount| mount.kind == MountType::Bind)
-        .map(|mount| mount.source.as_str())
-        .collect();
+pub(super) fn record_binds(
+    mounts: &[Mount],
+    restriction: &Restriction,
+    body: &mut ContainerCreateBody,
+) {
+    let sources = list_sources(mounts.iter(), restriction);
     if sources.is_empty() {
         return;
     }
@@ -68,22 +73,64 @@ pub(super) fn record_binds(mounts: &[Mount], body: &mut ContainerCreateBody) {
     body.labels.get_or_insert_default().insert(LABEL_RESTRICTED_BINDS.to_owned(), text);
 }
 
-/// Checks that no link has appeared in the binds of an existing container. Takes the value of its
-/// label [`LABEL_RESTRICTED_BINDS`].
-pub(crate) async fn recheck_binds(label: &str) -> Result<(), String> {
-    // Another value comes from the image of a container that has no restricted binds.
-    let sources: Vec<String> = serde_json::from_str(label).unwrap_or_default();
-
+/// Checks the binds of an existing container again. Takes the value of its label
+/// [`LABEL_RESTRICTED_BINDS`]. The inner error is the reason of a refusal.
+pub(crate) async fn recheck_binds(
+    engine: &Engine,
+    label: &str,
+) -> Result<Result<(), String>, EngineError> {
     // The start has checked the grants of other stacks, and admission keeps them apart.
-    let restriction = Restriction::default();
-    run_blocking(move || sources.iter().try_for_each(|source| check_source(source, &restriction)))
-        .await
+    check_binds(engine, parse_sources(label), Arc::default()).await
+}
+
+fn list_sources<'a>(
+    mounts: impl Iterator<Item = &'a Mount>,
+    restriction: &Restriction,
+) -> BindSources {
+    mounts
+        .filter(|mount| mount.kind == MountType::Bind)
+        .map(|mount| (mount.source.clone(), restriction.protects_bind(&mount.source)))
+        .collect()
+}
+
+fn parse_sources(label: &str) -> BindSources {
+    // Another value comes from the image of a container that has no restricted binds.
+    serde_json::from_str(label).unwrap_or_default()
+}
+
+/// The inner error is the reason of a refusal.
+async fn check_binds(
+    engine: &Engine,
+    sources: BindSources,
+    restriction: Arc<Restriction>,
+) -> Result<Result<(), String>, EngineError> {
+    if sources.is_empty() {
+        return Ok(Ok(()));
+    }
+
+    let has_protected_bind = sources.values().any(|is_protected| *is_protected);
+    let writable =
+        if has_protected_bind { list_writable_mounts(engine).await? } else { Vec::new() };
+    Ok(run_blocking(move || check_sources(&sources, &restriction, &writable)).await)
 }
 
 /// Blocks.
-fn check_source(source: &str, restriction: &Restriction) -> Result<(), String> {
-    check_bind(Path::new(source), restriction, is_system_path)
-        .map_err(|reason| format!("invalid bind mount source {source}: {reason}"))
+fn check_sources(
+    sources: &BindSources,
+    restriction: &Restriction,
+    writable: &[WritableMount],
+) -> Result<(), String> {
+    for (source, is_protected) in sources {
+        let path = Path::new(source);
+        let explain = |reason: String| format!("invalid bind mount source {source}: {reason}");
+
+        // This comes first, so that the search for links sees a path that no longer changes.
+        if *is_protected {
+            check_parents(path, writable).map_err(explain)?;
+        }
+        check_bind(path, restriction, is_system_path).map_err(explain)?;
+    }
+    Ok(())
 }
 
 /// A volume that a stack takes for its own because of its name.
@@ -166,10 +213,11 @@ impl<'a> VolumeClaim<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt as _;
     use swarm_types::access::{Grant, Grants};
 
-    #[tokio::test]
-    async fn a_copy_is_refused_once_the_source_of_a_bind_has_become_a_link() {
+    #[test]
+    fn a_copy_is_refused_once_the_source_of_a_bind_has_become_a_link() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().canonicalize().unwrap();
         let source = root.join("granted");
@@ -180,15 +228,35 @@ mod tests {
             ..Mount::default()
         };
         let mut body = ContainerCreateBody::default();
-        record_binds(&[bind], &mut body);
+        record_binds(&[bind], &Restriction::default(), &mut body);
         let labels = body.labels.unwrap();
-        let label = &labels[LABEL_RESTRICTED_BINDS];
-        assert_eq!(recheck_binds(label).await, Ok(()));
+        let sources = parse_sources(&labels[LABEL_RESTRICTED_BINDS]);
+        let recheck = || check_sources(&sources, &Restriction::default(), &[]);
+        assert_eq!(recheck(), Ok(()));
 
         std::fs::remove_dir(&source).unwrap();
         std::os::unix::fs::symlink(&root, &source).unwrap();
 
-        assert!(recheck_binds(label).await.unwrap_err().contains("is a symbolic link"));
+        assert!(recheck().unwrap_err().contains("is a symbolic link"));
+    }
+
+    #[test]
+    fn only_a_grant_of_an_older_release_may_have_a_shared_parent() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        std::fs::set_permissions(&root, std::fs::Permissions::from_mode(0o777)).unwrap();
+        let source = format!("{}//shop/", root.display());
+        let binds = [Mount { kind: MountType::Bind, source, ..Mount::default() }];
+        let protected_binds = [root.join("shop").display().to_string()].into();
+        let check = |restriction: Restriction| {
+            check_sources(&list_sources(binds.iter(), &restriction), &restriction, &[])
+        };
+
+        let of_old_grant = check(Restriction::default());
+        let of_new_grant = check(Restriction { protected_binds, ..Restriction::default() });
+
+        assert_eq!(of_old_grant, Ok(()));
+        assert!(of_new_grant.unwrap_err().contains("a user other than root"));
     }
 
     #[test]

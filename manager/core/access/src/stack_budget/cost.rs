@@ -191,9 +191,11 @@ impl<'a> CostModel<'a> {
     fn task_cost(self, shared: &SharedSpec) -> TaskCost {
         let template = &shared.template;
         let names_and_ports = footprint(&(&template.networks, &shared.endpoint));
-        let grants = footprint(&Vec::from_iter(
+        let node_grants = footprint(&Vec::from_iter(
             self.policy.grants.0.iter().filter(|grant| is_node_grant(grant)),
         ));
+        let protected_binds: u64 = self.policy.protected_binds.iter().map(footprint).sum();
+        let grants = node_grants + protected_binds;
         let node_local: u64 = self
             .networks(template)
             .filter(|network| network.spec.is_node_local())

@@ -3,6 +3,7 @@
 use crate::world::{World, assert_denied, grants};
 use serde_json::json;
 use swarm_access::PolicyError;
+use swarm_state::Object;
 
 #[test]
 fn a_malformed_grant_is_refused() {
@@ -32,6 +33,22 @@ fn no_bind_lies_inside_of_a_writable_one() {
         assert_denied(world.update_policy("shop", json!({"Grant": grants(flags)})), "is inside of");
     }
     world.grant("--bind /srv:ro --bind /srv/banking");
+}
+
+#[test]
+fn a_bind_is_protected_unless_an_older_release_has_granted_it() {
+    let mut world = World::new();
+    world.grant("--bind /home/a/old --bind /home/a/widened:ro");
+    let mut of_older_release = world.policy("shop");
+    of_older_release.protected_binds.clear();
+    world.put(Object::StackPolicy(of_older_release.into()));
+
+    world.grant("--bind /home/a/old --bind /home/a/old:ro --bind /home/a/widened");
+    world.grant("--bind /srv/new:ro");
+    world.update_policy("shop", json!({"Revoke": grants("--bind /srv/new:ro")})).unwrap();
+
+    let protected = Vec::from_iter(world.policy("shop").protected_binds);
+    assert_eq!(protected, ["/home/a/widened", "/srv/new"]);
 }
 
 #[test]
