@@ -296,6 +296,7 @@ async fn a_deployer_restores_only_its_own_volume_on_its_own_node() {
     let dialer = Dialer::listen(&world).await;
     let dana = create_user(&world, "dana", of_stack("deployer", "shop"), "token").await;
     let bob = create_user(&world, "bob", of_stack("deployer", "blog"), "token").await;
+    world.post("/swarm/stacks/shop/update", &json!({"Grant": [{"Kind": "managers"}]})).await;
     for (user, action, expected) in [
         (&bob, "restore?as=blog_copy", 404),
         (&dana, "restore?as=blog_copy", 403),

@@ -40,6 +40,11 @@ pub(super) enum ProofRefusal {
          start with that of its stack"
     )]
     RestoresForeignName,
+    #[error(
+        "the data is on a manager, where stack {0} may not write; an admin of the cluster can \
+         restore it"
+    )]
+    RestoresOnManager(String),
 }
 
 impl From<ProofRefusal> for Denial {

@@ -17,7 +17,7 @@ use swarm_planner::{
 };
 use swarm_state::{DataLocation, Requester, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_types::{
-    NodeId, VolumeOptions,
+    NodeId, Role, VolumeOptions,
     access::{GrantKind, MountScope, Right},
     claims::{Storage, bound_device, is_bind_path},
 };
@@ -224,6 +224,14 @@ fn check_restoring_client(view: &View, moving: &VolumeMove, stack: &str) -> Resu
     let owns_backup = view.principal.rights.covers(Some(stack));
     if !owns_backup || stops_other_stack {
         return Err(ProofRefusal::RestoresOtherStack.into());
+    }
+
+    // The node may have been promoted since the backup. A stack must not fill a manager's disk.
+    let state = &view.state;
+    let is_on_manager = state.node(moving.target).is_some_and(|node| node.role == Role::Manager);
+    let is_restricted = state.access().policy(stack).is_some_and(|policy| policy.restricted);
+    if is_on_manager && is_restricted && !has_grant(state, stack, GrantKind::Managers, "") {
+        return Err(ProofRefusal::RestoresOnManager(stack.to_owned()).into());
     }
 
     Ok(())

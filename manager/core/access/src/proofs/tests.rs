@@ -582,6 +582,22 @@ fn a_running_restore_ends_with_the_rights_of_its_client_and_can_be_undone() {
 }
 
 #[test]
+fn a_deployer_restores_on_a_promoted_node_only_with_the_grant_for_managers() {
+    let mut cluster = Cluster::new();
+    cluster.run(CI, spec("shop_db", &["shop_data"], &[]));
+    cluster.enable_backups();
+    let moving = cluster.plan_restore(&cluster.request_of_ci(), "shop_data", None);
+
+    let mut promoted = Arc::clone(cluster.state.node(node()).unwrap());
+    Arc::make_mut(&mut promoted).role = swarm_types::Role::Manager;
+    cluster.put(Object::Node(promoted));
+
+    assert_denied(cluster.restore_scopes(&moving), "is on a manager");
+    cluster.grant("shop", &[(GrantKind::Managers, "")]);
+    assert!(cluster.restore_scopes(&moving).is_ok());
+}
+
+#[test]
 fn a_recovery_writes_a_path_only_while_it_is_granted() {
     let mut cluster = Cluster::new();
     cluster.grant("shop", &[(GrantKind::Bind, "/srv/shop")]);
