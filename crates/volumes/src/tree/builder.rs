@@ -32,7 +32,7 @@ pub struct TreeBuilder {
     root: Directory,
     ids: IdMapping,
     id_source: IdSource,
-    accepts_host_ids: bool,
+    is_from_container: bool,
 }
 
 impl TreeBuilder {
@@ -46,7 +46,7 @@ impl TreeBuilder {
             root,
             ids: IdMapping::default(),
             id_source: IdSource::Saved,
-            accepts_host_ids: true,
+            is_from_container: false,
         })
     }
 
@@ -63,9 +63,10 @@ impl TreeBuilder {
         Self { id_source: IdSource::Node, ..self }
     }
 
-    /// A container writes the archive of a dump, and must not create a file of the host's root.
-    pub(crate) fn without_host_ids(self) -> Self {
-        Self { accepts_host_ids: false, ..self }
+    /// A container writes the archive of a dump, and must not create a file of the host's root or
+    /// set an attribute that needs `CAP_SYS_ADMIN`.
+    pub(crate) fn for_dump(self) -> Self {
+        Self { is_from_container: true, ..self }
     }
 
     /// Takes the ids of the container.
@@ -137,8 +138,9 @@ impl TreeBuilder {
         create: impl FnOnce(&Directory, &OsStr) -> Result<Inode>,
     ) -> Result {
         let mut attributes = entry.attributes.clone();
-        if !self.accepts_host_ids {
+        if self.is_from_container {
             take_origins(&mut attributes);
+            attributes.xattrs.retain(|name, _| !needs_admin_capability(name));
         }
         to_host_ids(&self.ids, self.id_source, &mut attributes)
             .map_err(|error| error.at(&entry.path))?;
@@ -234,6 +236,16 @@ fn pin_new_file(parent: &Directory, name: &OsStr, kind: FileType) -> Result<Inod
     Ok(inode)
 }
 
+/// Whether the kernel lets only a process with `CAP_SYS_ADMIN` set this extended attribute.
+fn needs_admin_capability(name: &[u8]) -> bool {
+    // A container has `CAP_SETFCAP` by default.
+    if name == b"security.capability" {
+        return false;
+    }
+
+    name.starts_with(b"trusted.") || name.starts_with(b"security.")
+}
+
 /// Checks the file system of an open file or directory.
 pub fn require_space(file: &impl AsFd) -> Result {
     let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
@@ -249,4 +261,19 @@ pub(crate) fn usable_bytes(file: &impl AsFd) -> Result<u64> {
     let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
     let reserved = RESERVED_BYTES.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserved))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::needs_admin_capability;
+
+    #[test]
+    fn a_dump_sets_only_the_attributes_that_a_container_can_set() {
+        for name in ["trusted.note", "security.ima"] {
+            assert!(needs_admin_capability(name.as_bytes()), "{name}");
+        }
+        for name in ["user.trusted.note", "security.capability", "system.posix_acl_access"] {
+            assert!(!needs_admin_capability(name.as_bytes()), "{name}");
+        }
+    }
 }

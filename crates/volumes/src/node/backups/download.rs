@@ -66,7 +66,7 @@ pub(crate) fn download(
         // The archive has the ids that the dump command has seen.
         let is_of_host = engine.has_only_host_users(destination)?;
         let ids = if is_of_host { IdMapping::default() } else { engine.id_mapping()? };
-        let tree = tree.with_ids(ids)?.without_host_ids();
+        let tree = tree.with_ids(ids)?.for_dump();
 
         tree.set_owner(tree.root(), uid, gid)?;
         Inode::of_directory(tree.root())?.set_mode(mode)?;
