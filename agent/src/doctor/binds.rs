@@ -1,10 +1,11 @@
 //! Warns of the granted binds whose path another party than root can replace. The node still starts
-//! the tasks of such a grant from release 0.2, so only this check reveals it.
+//! the tasks if that party is a container or the grant is of release 0.2, so only this check reveals
+//! it.
 
 use crate::{
     blocking::run_blocking,
     chain,
-    executor::docker::{WritableMount, check_parents, list_writable_mounts},
+    executor::docker::{WritableMount, check_containers, check_parents, list_writable_mounts},
     network::NetworkConfig,
 };
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
@@ -90,8 +91,11 @@ fn check_bind(bind: &GrantedBind, mounts: &[WritableMount]) -> Option<Finding> {
         return None;
     }
 
-    let reason = check_parents(Path::new(path), mounts).err()?;
-    let advice = if *is_protected {
+    let of_users = check_parents(Path::new(path));
+    let rejects_tasks = *is_protected && of_users.is_err();
+    let reason = of_users.and_then(|()| check_containers(Path::new(path), mounts)).err()?;
+
+    let advice = if rejects_tasks {
         "Correct that, because this node rejects each new task with the bind"
     } else {
         "Correct that, because the link would give the stack any path of this host"

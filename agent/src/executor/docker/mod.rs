@@ -27,7 +27,9 @@ mod task_command;
 
 pub(crate) use images::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
-pub(crate) use restricted::{WritableMount, check_parents, list_writable_mounts, recheck_binds};
+pub(crate) use restricted::{
+    WritableMount, check_containers, check_parents, list_writable_mounts, recheck_binds,
+};
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError,

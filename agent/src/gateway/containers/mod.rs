@@ -142,8 +142,8 @@ impl ContainerApi {
 
         let inspected: Value = parse_success(&inspection).unwrap_or_default();
         if let Some(binds) = inspected["Config"]["Labels"][LABEL_RESTRICTED_BINDS].as_str() {
-            recheck_binds(&self.engine, binds)
-                .await?
+            recheck_binds(binds)
+                .await
                 .map_err(|reason| ApiError::new(StatusCode::FORBIDDEN, reason))?;
         }
 

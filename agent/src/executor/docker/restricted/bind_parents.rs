@@ -23,7 +23,7 @@ const STICKY: u32 = 0o1000;
 
 /// A path of the host that a running container can write to.
 pub(crate) struct WritableMount {
-    /// The short id. A deployer reads the error, and must not learn the names of other stacks.
+    /// The short id.
     container: String,
     source: PathBuf,
 }
@@ -49,15 +49,21 @@ pub(crate) async fn list_writable_mounts(
 
 /// The error names the party that can replace a component, and the remedy. The source itself may
 /// have any owner and mode. Blocks.
-pub(crate) fn check_parents(source: &Path, mounts: &[WritableMount]) -> Result<(), String> {
-    let resolved = ResolvedPath::of(source)
-        .map_err(|error| format!("cannot resolve {}: {error}", source.display()))?;
-
+pub(crate) fn check_parents(source: &Path) -> Result<(), String> {
     // The walk starts at `/`, so no user can swap a directory that it has passed.
-    for entry in &resolved.entries {
-        check_users(entry)?;
-    }
+    resolve(source)?.entries.iter().try_for_each(|entry| check_users(entry))
+}
+
+/// The error names a container that can replace a component. It rejects no task: only an admin
+/// mounts a parent of a grant, and a container for backups must not stop a stack. Blocks.
+pub(crate) fn check_containers(source: &Path, mounts: &[WritableMount]) -> Result<(), String> {
+    let resolved = resolve(source)?;
     mounts.iter().try_for_each(|mount| check_container(&resolved, mount))
+}
+
+fn resolve(source: &Path) -> Result<ResolvedPath, String> {
+    ResolvedPath::of(source)
+        .map_err(|error| format!("cannot resolve {}: {error}", source.display()))
 }
 
 fn check_users(entry: &Path) -> Result<(), String> {
@@ -163,17 +169,17 @@ mod tests {
         std::os::unix::fs::symlink("srv", root.join("alias")).unwrap();
 
         for path in ["srv/shop", "srv/new/data", "team", "tmp/app", "tmp/app/data"] {
-            assert_eq!(check_parents(&root.join(path), &[]), Ok(()), "{path}");
+            assert_eq!(check_parents(&root.join(path)), Ok(()), "{path}");
         }
         for path in ["srv/shop/data", "team/app", "team/app/data", "tmp/new", "tmp/new/data"] {
-            let error = check_parents(&root.join(path), &[]).unwrap_err();
+            let error = check_parents(&root.join(path)).unwrap_err();
             assert!(error.contains("a user other than root"), "{path}: {error}");
         }
         for (mounted, is_allowed) in
             [("srv", false), ("alias", false), ("srv/shop", true), ("team", true), ("/", true)]
         {
             let mount = WritableMount { container: "c".into(), source: root.join(mounted) };
-            let verdict = check_parents(&root.join("srv/shop"), &[mount]);
+            let verdict = check_containers(&root.join("srv/shop"), &[mount]);
             assert_eq!(verdict.is_ok(), is_allowed, "{mounted}");
         }
     }

@@ -1,19 +1,15 @@
 //! Checks that the source of a bind is one that no restricted task controls, and that a volume
 //! belongs to the stack that mounts it.
 
-use super::{
-    bind_parents::{WritableMount, check_parents, list_writable_mounts},
-    binds::check_bind,
-    grant_hint::grant_hint,
-};
+use super::{bind_parents::check_parents, binds::check_bind, grant_hint::grant_hint};
 use crate::{
     blocking::run_blocking,
     executor::{ContainerConfig, ExecutorError},
     task_labels::{LABEL_RESTRICTED_BINDS, LABEL_VOLUME_OWNER},
 };
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path};
 use swarm_engine::{
-    Engine, EngineError,
+    Engine,
     models::{ContainerCreateBody, Volume, VolumeCreateRequest},
 };
 use swarm_protocol::restriction::{Restriction, has_stack_prefix, is_system_path};
@@ -41,9 +37,9 @@ pub(super) async fn ensure_mounts(
         None => &[],
     };
 
-    if let Some(restriction) = &config.restriction {
-        let sources = list_sources(config.spec.mounts.iter().chain(of_primary), restriction);
-        let verdict = check_binds(engine, sources, Arc::clone(restriction)).await?;
+    if let Some(restriction) = config.restriction.clone() {
+        let sources = list_sources(config.spec.mounts.iter().chain(of_primary), &restriction);
+        let verdict = run_blocking(move || check_sources(&sources, &restriction)).await;
         verdict.map_err(ExecutorError::Rejected)?;
     }
 
@@ -74,13 +70,12 @@ pub(super) fn record_binds(
 }
 
 /// Checks the binds of an existing container again. Takes the value of its label
-/// [`LABEL_RESTRICTED_BINDS`]. The inner error is the reason of a refusal.
-pub(crate) async fn recheck_binds(
-    engine: &Engine,
-    label: &str,
-) -> Result<Result<(), String>, EngineError> {
+/// [`LABEL_RESTRICTED_BINDS`]. The error is the reason of a refusal.
+pub(crate) async fn recheck_binds(label: &str) -> Result<(), String> {
+    let sources = parse_sources(label);
+
     // The start has checked the grants of other stacks, and admission keeps them apart.
-    check_binds(engine, parse_sources(label), Arc::default()).await
+    run_blocking(move || check_sources(&sources, &Restriction::default())).await
 }
 
 fn list_sources<'a>(
@@ -98,35 +93,15 @@ fn parse_sources(label: &str) -> BindSources {
     serde_json::from_str(label).unwrap_or_default()
 }
 
-/// The inner error is the reason of a refusal.
-async fn check_binds(
-    engine: &Engine,
-    sources: BindSources,
-    restriction: Arc<Restriction>,
-) -> Result<Result<(), String>, EngineError> {
-    if sources.is_empty() {
-        return Ok(Ok(()));
-    }
-
-    let has_protected_bind = sources.values().any(|is_protected| *is_protected);
-    let writable =
-        if has_protected_bind { list_writable_mounts(engine).await? } else { Vec::new() };
-    Ok(run_blocking(move || check_sources(&sources, &restriction, &writable)).await)
-}
-
 /// Blocks.
-fn check_sources(
-    sources: &BindSources,
-    restriction: &Restriction,
-    writable: &[WritableMount],
-) -> Result<(), String> {
+fn check_sources(sources: &BindSources, restriction: &Restriction) -> Result<(), String> {
     for (source, is_protected) in sources {
         let path = Path::new(source);
         let explain = |reason: String| format!("invalid bind mount source {source}: {reason}");
 
         // This comes first, so that the search for links sees a path that no longer changes.
         if *is_protected {
-            check_parents(path, writable).map_err(explain)?;
+            check_parents(path).map_err(explain)?;
         }
         check_bind(path, restriction, is_system_path).map_err(explain)?;
     }
@@ -231,7 +206,7 @@ mod tests {
         record_binds(&[bind], &Restriction::default(), &mut body);
         let labels = body.labels.unwrap();
         let sources = parse_sources(&labels[LABEL_RESTRICTED_BINDS]);
-        let recheck = || check_sources(&sources, &Restriction::default(), &[]);
+        let recheck = || check_sources(&sources, &Restriction::default());
         assert_eq!(recheck(), Ok(()));
 
         std::fs::remove_dir(&source).unwrap();
@@ -249,7 +224,7 @@ mod tests {
         let binds = [Mount { kind: MountType::Bind, source, ..Mount::default() }];
         let protected_binds = [root.join("shop").display().to_string()].into();
         let check = |restriction: Restriction| {
-            check_sources(&list_sources(binds.iter(), &restriction), &restriction, &[])
+            check_sources(&list_sources(binds.iter(), &restriction), &restriction)
         };
 
         let of_old_grant = check(Restriction::default());
