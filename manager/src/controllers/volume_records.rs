@@ -1,13 +1,14 @@
-//! Asks the nodes for the volumes that tasks wait for and for the newer copies of a host that has
-//! joined again, and deletes surplus records.
+//! Asks the nodes for the volumes that tasks wait for, and for the newer copies of a host that has
+//! joined again or of a forced cluster. Deletes surplus records.
 
 use super::driver::{Controller, LeaderTerm, PassResult};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
 use swarm_planner::volumes::{
-    awaits_volume_search, confirm_copies, derive_missing_replacements, list_copies_to_confirm,
-    prune_volume_records, record_search, release_unused_copies, volumes_to_search,
+    awaits_copy_search, awaits_volume_search, confirm_copies, derive_missing_replacements,
+    end_copy_search, list_copies_to_confirm, prune_volume_records, record_search,
+    release_unused_copies, volumes_to_search,
 };
 use swarm_state::{Event, Object};
 use swarm_store::{ProposeError, Store};
@@ -41,8 +42,11 @@ impl VolumeRecords {
 
     /// A node that does not respond is asked again in the next pass.
     async fn find_returned_copies(&mut self, store: &Store) -> Result<(), ProposeError> {
-        let unconfirmed = list_copies_to_confirm(&store.state());
-        self.checked_copies.retain(|node, names| unconfirmed.get(node) == Some(names));
+        let state = store.state();
+        let unconfirmed = list_copies_to_confirm(&state);
+        self.checked_copies.retain(|node, names| {
+            unconfirmed.get(node) == Some(names) && !awaits_copy_search(&state, *node)
+        });
 
         for (node, names) in unconfirmed {
             if self.checked_copies.contains_key(&node) {
@@ -62,6 +66,14 @@ impl VolumeRecords {
             let changes = confirm_copies(&store.state(), node, &present);
             if !changes.is_empty() {
                 store.propose_in_parts(Actor::Planner, changes).await?;
+            }
+
+            // A search that has started meanwhile has further names for this node.
+            if awaits_copy_search(&state, node) {
+                let ended = end_copy_search(&store.state(), node);
+                if let Some(change) = ended {
+                    store.propose_in_parts(Actor::Planner, vec![change]).await?;
+                }
             }
             self.checked_copies.insert(node, names);
         }
@@ -89,11 +101,16 @@ impl Controller for VolumeRecords {
                 .any(|(_, copy)| matches!(copy.condition, CopyCondition::Superseded(_))),
             _ => false,
         };
+        let has_unsearched_nodes = match &event.new {
+            Some(Object::Cluster(cluster)) => !cluster.unsearched_nodes.is_empty(),
+            _ => false,
+        };
 
         task.is_some_and(|task| awaits_volume_search(task))
             || is_service_removed
             || has_node_registered
             || has_unknown_move
+            || has_unsearched_nodes
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {

@@ -7,6 +7,7 @@
 //!    uncommitted here may have been acknowledged by the old leader.
 //! 4. As the leader it suspends the credentials of users, because its log may lack a revocation. It
 //!    then demotes all other managers and starts a new epoch.
+//! 5. It has the nodes searched for the volumes whose move its state may lack.
 //!
 //! Every step is repeated after an interruption.
 //!
@@ -22,11 +23,12 @@ use openraft::{
 };
 use std::{collections::BTreeMap, io, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_dispatcher::epoch_choice::{next_epoch, unix_time};
+use swarm_planner::volumes::start_copy_search;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError};
 use swarm_raftlog::{Keys, LogId, RaftLog, SnapshotStore, Vote, log_id};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
-use swarm_store::{Leadership, ProposeError};
+use swarm_store::{Leadership, ProposeError, Store};
 use swarm_types::{Actor, NodeId, RemoteManager, Role};
 
 /// Each former manager costs a connection attempt every few seconds. The oldest ones beyond this
@@ -153,10 +155,31 @@ pub(crate) async fn finish(
         }
     }
 
+    commit_copy_search(&store, own).await?;
+
     member.forcing = false;
     member.save(dir).context("could not write the member file")?;
     tracing::warn!("created the new cluster; the other managers are now workers");
     Ok(())
+}
+
+/// Call it in the new epoch, because a node that knows a later state responds only then.
+async fn commit_copy_search(store: &Store, own: NodeId) -> Result<()> {
+    loop {
+        let state = store.linearizable().await.context("could not read the state")?;
+        let changes = start_copy_search(&state, own);
+        if changes.is_empty() {
+            return Ok(());
+        }
+
+        match store.propose_in_parts(Actor::Operator, changes).await {
+            Ok(()) => return Ok(()),
+            Err(ProposeError::Conflict(conflict)) => {
+                tracing::debug!(%conflict, "an object changed concurrently; retrying");
+            }
+            Err(error) => return Err(error).context("could not start the search for volumes"),
+        }
+    }
 }
 
 /// Plans the node roles and the epoch of the new cluster.

@@ -58,8 +58,9 @@ pub use mounts::{
 };
 pub use queries::{move_status, volume_uses};
 pub use replaced_copies::{
-    NewerCopy, confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
-    record_replacement, require_known_age, require_not_older, warn_of_cut_off_node,
+    NewerCopy, awaits_copy_search, confirm_copies, derive_missing_replacements, end_copy_search,
+    list_copies_to_confirm, newer_copies, record_replacement, require_known_age, require_not_older,
+    start_copy_search, warn_of_cut_off_node,
 };
 pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
 pub use upkeep::{

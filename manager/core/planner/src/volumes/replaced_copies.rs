@@ -17,9 +17,10 @@ use super::{
     records::{COPIES_MAX, VolumeRecords},
 };
 use crate::predicates::is_node_gone;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{
-    Change, CopyReplacement, CopyState, Node, ReplacingData, State, Volume, VolumeCopy,
+    Change, Cluster, CopyReplacement, CopyState, Node, Object, ReplacingData, State, Volume,
+    VolumeCopy,
 };
 use swarm_types::{
     NodeId, NodeState, Timestamp,
@@ -221,16 +222,74 @@ fn find_copy_of_former_node<'v>(
     of_host.map(|(_, copy)| copy).max_by_key(|copy| copy.recorded_at)
 }
 
+/// Looks for the moves that the state of a cluster may lack after the operator has forced it on
+/// the node `own`.
+///
+/// For example, `data` moves from the manager n1 to n2 on Tuesday, and n1 returns to its snapshot of
+/// Monday. Neither the state nor the disk of n1 knows the move, so only the files on n2 reveal it.
+#[must_use]
+pub fn start_copy_search(state: &State, own: NodeId) -> Vec<Change> {
+    if state.volumes().iter().next().is_none() {
+        return Vec::new();
+    }
+
+    // The data may also have moved back to a node that has a kept copy of it.
+    let mut records = VolumeRecords::new(state);
+    for volume in state.volumes().iter().filter(|volume| volume.copies.contains_key(&own)) {
+        record_unknown_move(records.edit(&volume.name), own);
+    }
+
+    let nodes = state.nodes().map(|node| node.id()).collect();
+    records.changes().into_iter().chain(store_unsearched_nodes(state, nodes)).collect()
+}
+
+/// Notes that the [search](start_copy_search) has the response of `node`.
+#[must_use]
+pub fn end_copy_search(state: &State, node: NodeId) -> Option<Change> {
+    // A node that went down meanwhile has not responded.
+    if !is_connected(state, node) {
+        return None;
+    }
+
+    let mut remaining = state.cluster()?.unsearched_nodes.clone();
+    remaining.retain(|id| *id != node && state.node(*id).is_some());
+    store_unsearched_nodes(state, remaining)
+}
+
+fn store_unsearched_nodes(state: &State, unsearched_nodes: Vec<NodeId>) -> Option<Change> {
+    let old = state.cluster()?;
+    if unsearched_nodes == old.unsearched_nodes {
+        return None;
+    }
+
+    let cluster = Cluster { unsearched_nodes, ..Cluster::clone(old) };
+    Some(Change::update(Object::Cluster(Arc::new(cluster))))
+}
+
+/// Whether the [search](start_copy_search) still lacks the response of `node`.
+#[must_use]
+pub fn awaits_copy_search(state: &State, node: NodeId) -> bool {
+    state.cluster().is_some_and(|cluster| cluster.unsearched_nodes.contains(&node))
+}
+
 /// Returns the newer copies that each ready node has if its host has joined again, or if it was the
-/// target of a move that a restored state lacks. Only the node can tell.
+/// target of a move that a restored or forced state lacks. Only the node can tell.
+///
+/// A node that [awaits the search](awaits_copy_search) is listed even without a name.
 #[must_use]
 pub fn list_copies_to_confirm(state: &State) -> BTreeMap<NodeId, Vec<String>> {
-    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    let mut by_node: BTreeMap<NodeId, Vec<String>> = state
+        .nodes()
+        .map(|node| node.id())
+        .filter(|id| awaits_copy_search(state, *id) && is_connected(state, *id))
+        .map(|id| (id, Vec::new()))
+        .collect();
+    let is_searching = !by_node.is_empty();
 
     for volume in state.volumes().iter() {
         let is_unsettled =
             volume.copies.values().any(|copy| copy.is_newer() || has_moved_away(copy));
-        if !is_unsettled && !has_silent_home(state, volume) {
+        if !is_searching && !is_unsettled && !has_silent_home(state, volume) {
             continue;
         }
 
@@ -272,25 +331,19 @@ fn find_unconfirmed_copy(state: &State, volume: &Volume, node: &Node) -> Option<
     }
 }
 
-/// Returns the record for files that may have moved to `node` after the backup of a restored state.
+/// Returns the record for files that may have moved to `node` in the time that a restored or forced
+/// state lacks.
 fn suspect_move_target(state: &State, volume: &Volume, node: &Node) -> Option<VolumeCopy> {
-    let restored_at = state.cluster()?.restored_at?;
     if is_bind_path(&volume.name) || volume.copies.len() >= COPIES_MAX {
         return None;
     }
 
-    // The source has reported the move, or was replaced before it could.
-    let may_have_moved = volume.copies.values().any(|copy| {
-        let is_replaced_since = copy.recorded_at <= restored_at
-            && copy.replacement.is_some_and(|replacement| replacement.at >= restored_at);
-        has_moved_away(copy) || (is_replaced_since && copy.is_newer())
-    });
-    // Files on a new node are those that the operator has brought for `adopt`.
-    let is_former_node = node.api.created_at < restored_at;
-    let is_suspect = may_have_moved || (is_former_node && has_silent_home(state, volume));
-    if !is_suspect {
-        return None;
-    }
+    let at = if awaits_copy_search(state, node.id()) && volume.homes().next().is_some() {
+        // The disk of the source may be as old as the forced state, so its silence proves nothing.
+        node.state_since
+    } else {
+        find_restore_without_move(state, volume, node)?
+    };
 
     // The task of a global service, for example, has its own volume without a record.
     let is_of_own_task = state.tasks_of_node(node.id()).any(|task| {
@@ -303,14 +356,26 @@ fn suspect_move_target(state: &State, volume: &Volume, node: &Node) -> Option<Vo
 
     let by = ReplacingData::OtherFiles;
     Some(VolumeCopy {
-        replacement: Some(CopyReplacement {
-            at: restored_at,
-            by,
-            successor: None,
-            is_settled: false,
-        }),
+        replacement: Some(CopyReplacement { at, by, successor: None, is_settled: false }),
         ..VolumeCopy::new(node, CopyState::Kept, Timestamp::default())
     })
+}
+
+/// Returns the time of the swarm's restore, if its backup may lack a move of the volume to `node`.
+fn find_restore_without_move(state: &State, volume: &Volume, node: &Node) -> Option<Timestamp> {
+    let restored_at = state.cluster()?.restored_at?;
+
+    // The source has reported the move, or was replaced before it could.
+    let may_have_moved = volume.copies.values().any(|copy| {
+        let is_replaced_since = copy.recorded_at <= restored_at
+            && copy.replacement.is_some_and(|replacement| replacement.at >= restored_at);
+        has_moved_away(copy) || (is_replaced_since && copy.is_newer())
+    });
+    // Files on a new node are those that the operator has brought for `adopt`.
+    let is_former_node = node.api.created_at < restored_at;
+
+    let is_suspect = may_have_moved || (is_former_node && has_silent_home(state, volume));
+    is_suspect.then_some(restored_at)
 }
 
 /// Whether a slot has its data on a node that has not connected since the restore of the swarm.
@@ -401,7 +466,7 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
             ReplacingData::Move | ReplacingData::OtherFiles => "other files".to_owned(),
         };
         let reason = if is_found_after_restore(copy) {
-            "it may have moved there after the backup of the swarm".to_owned()
+            "it may have moved there before the swarm went back to an earlier state".to_owned()
         } else {
             format!("its tasks have continued with {current}")
         };

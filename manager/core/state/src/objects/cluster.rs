@@ -50,6 +50,10 @@ pub struct Cluster {
     /// project is tied to it any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_hosts: Vec<NodeId>,
+    /// The nodes that the leader has yet to ask for their volumes after `--force-new-cluster`. The
+    /// forced state may lack a move to one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsearched_nodes: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
     /// The time at which a client last reported a saved backup. Only the metrics and a warning use
@@ -155,6 +159,7 @@ impl Cluster {
             superseded_by: None,
             restored_at: None,
             lost_hosts: Vec::new(),
+            unsearched_nodes: Vec::new(),
             rehearsal: None,
             backed_up_at: None,
             route_ca: None,

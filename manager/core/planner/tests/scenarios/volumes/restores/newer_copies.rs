@@ -2,8 +2,9 @@
 
 use super::*;
 use swarm_planner::volumes::{
-    confirm_copies, derive_missing_replacements, list_copies_to_confirm, newer_copies,
-    require_known_age, require_not_older, warn_of_forgotten_writer,
+    confirm_copies, derive_missing_replacements, end_copy_search, list_copies_to_confirm,
+    newer_copies, require_known_age, require_not_older, start_copy_search,
+    warn_of_forgotten_writer,
 };
 use swarm_types::claims::{DISPOSABLE_LABEL, SHARED_LABEL};
 
@@ -306,4 +307,48 @@ fn a_possible_target_is_protected_while_the_source_is_silent() {
     };
     world.commit(Actor::Planner, record_conditions(&world.state, source, &[report], world.now));
     assert!(!needs_force(&world, "n2"), "the source has confirmed the move");
+}
+
+/// Forces the cluster on this node, whose disk is as old as the state.
+fn force_cluster(world: &mut World, node: &str) {
+    world.history_limit(5);
+    let changes = start_copy_search(&world.state, world.node_id(node));
+    world.commit(Actor::Operator, changes);
+}
+
+#[test]
+fn a_forced_cluster_protects_the_target_of_a_move_that_it_lacks() {
+    let mut world = database();
+    let target = world.node_id("n2");
+
+    force_cluster(&mut world, "n1");
+    confirm(&mut world, target);
+
+    assert_eq!(list_newer(&world), "data@n2");
+    assert!(claimed_copies(&world.state)[&target][0].is_protected);
+}
+
+#[test]
+fn a_forced_cluster_protects_a_kept_copy_to_which_the_data_may_have_returned() {
+    let mut world = database();
+    move_to_n2(&mut world);
+
+    force_cluster(&mut world, "n2");
+
+    assert_eq!(list_newer(&world), "data@n1");
+}
+
+#[test]
+fn a_forced_cluster_searches_each_node_until_it_has_responded() {
+    let mut world = database();
+    let node = world.node_id("n2");
+    force_cluster(&mut world, "n1");
+
+    world.down("n2");
+    assert!(end_copy_search(&world.state, node).is_none());
+    world.node_state("n2", NodeState::Ready);
+    assert_eq!(list_copies_to_confirm(&world.state)[&node], ["data"]);
+
+    world.commit(Actor::Planner, Vec::from_iter(end_copy_search(&world.state, node)));
+    assert!(!list_copies_to_confirm(&world.state).contains_key(&node));
 }
