@@ -55,6 +55,9 @@ pub trait EngineNetworks: Send + Sync + 'static {
     fn ensure_network<'a>(&'a self, network: &'a NodeNetwork) -> ExecutorFuture<'a, String>;
     /// Returns the resolver that dockerd gives a plain container. Sends no request.
     fn dns_defaults(&self) -> DnsDefaults;
+    /// Follows dockerd's data directory. It is `None` until the engine has been described, and for
+    /// an engine on another host.
+    fn watch_root_dir(&self) -> watch::Receiver<Option<PathBuf>>;
     /// Returns the path of a file with this content, to be mounted as a container's `resolv.conf`.
     fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf>;
 }
@@ -314,6 +317,10 @@ mod tests {
 
         fn dns_defaults(&self) -> DnsDefaults {
             DnsDefaults::default()
+        }
+
+        fn watch_root_dir(&self) -> watch::Receiver<Option<PathBuf>> {
+            watch::channel(None).1
         }
 
         fn ensure_resolv_conf<'a>(&'a self, _: &'a str) -> ExecutorFuture<'a, PathBuf> {

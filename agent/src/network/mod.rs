@@ -297,7 +297,8 @@ impl Networks {
         let attachments = Attachments::new(Arc::clone(&state), link_rx, config_rx.clone(), servers);
         let redirects = DnsRedirects::new(Arc::clone(&dns), Arc::clone(&state), config_rx.clone());
         let driver =
-            Driver::new(state, requests.clone(), Arc::clone(&attachments), Arc::clone(&redirects));
+            Driver::new(state, requests.clone(), Arc::clone(&attachments), Arc::clone(&redirects))
+                .with_engine_root(engine.watch_root_dir());
         let socket = plugin_dir.join(format!("{}.sock", driver_name(state_dir)));
 
         let (cleanup, cleanup_rx) = watch::channel(CleanupState::default());

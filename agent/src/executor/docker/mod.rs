@@ -115,6 +115,7 @@ pub struct DockerExecutor {
     job_journal: Option<JobJournal>,
     freeze_journal: Option<swarm_volumes::FreezeJournal>,
     disk_state: describe::DiskState,
+    root_dir_tx: watch::Sender<Option<PathBuf>>,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
     egress: OnceLock<Ipv6Egress>,
@@ -168,6 +169,7 @@ impl DockerExecutor {
             job_journal: None,
             freeze_journal: None,
             disk_state: describe::DiskState::default(),
+            root_dir_tx: watch::Sender::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
             egress: OnceLock::new(),
@@ -412,6 +414,9 @@ impl Executor for DockerExecutor {
 
             let info: SystemInfo = serde_json::from_value(info).map_err(EngineError::from)?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
+            if self.engine.is_local() {
+                self.root_dir_tx.send_replace(info.docker_root_dir.as_ref().map(PathBuf::from));
+            }
 
             let devices =
                 if self.engine.is_local() { describe::devices(&info).await } else { Vec::new() };

@@ -5,11 +5,13 @@
 
 use super::{
     Driver, DriverError,
+    hosts_file::unmap_address,
     protocol::{
         CreateEndpoint, CreateEndpointResponse, CreateNetwork, Interface, InterfaceName,
         JoinResponse, StaticRoute,
     },
 };
+use crate::blocking::run_blocking;
 use crate::chain;
 use crate::network::{
     OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
@@ -276,6 +278,21 @@ impl Driver {
             );
         }
         Ok(())
+    }
+
+    /// dockerd calls `EndpointOperInfo` after it has added the endpoint to `/etc/hosts`, and before
+    /// it starts the container's process.
+    ///
+    /// Only logs a failure, because dockerd ignores the errors of this call.
+    pub(super) async fn ensure_plain_host_address(&self, id: &str) {
+        let Some(address) = self.state().link_of(id).map(|endpoint| endpoint.address) else {
+            return;
+        };
+        let Some(engine_root) = self.engine_root_rx.borrow().clone() else { return };
+
+        if let Err(error) = run_blocking(move || unmap_address(&engine_root, address)).await {
+            tracing::warn!(endpoint = id, %error, "could not correct /etc/hosts of a container");
+        }
     }
 
     /// Removes the endpoint's link. Succeeds if the endpoint is unknown or has no link.

@@ -9,6 +9,7 @@
 //! - Containers keep running while the agent is down. The [`standby`] answers for a stopped agent.
 
 mod calls;
+mod hosts_file;
 mod protocol;
 mod socket;
 pub(in crate::network) mod standby;
@@ -30,6 +31,7 @@ use state::DriverState;
 use std::{
     collections::BTreeSet,
     io,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use swarm_types::status_text::NETWORK_UNAVAILABLE;
@@ -105,6 +107,7 @@ pub(in crate::network) struct Driver {
     pub(in crate::network) starts: TaskStarts,
     /// The endpoints that existed at `Plugin.Activate`, which dockerd calls once per process.
     endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,
+    engine_root_rx: watch::Receiver<Option<PathBuf>>,
 }
 
 fn lock_state(state: &Mutex<DriverState>) -> MutexGuard<'_, DriverState> {
@@ -125,7 +128,16 @@ impl Driver {
             redirects,
             starts: TaskStarts::default(),
             endpoints_at_activation: Arc::default(),
+            engine_root_rx: watch::channel(None).1,
         }
+    }
+
+    /// Lets the driver find the `/etc/hosts` of the containers.
+    pub(in crate::network) fn with_engine_root(
+        self,
+        engine_root_rx: watch::Receiver<Option<PathBuf>>,
+    ) -> Self {
+        Self { engine_root_rx, ..self }
     }
 
     /// Locks the state. The guard must not be held across an await.
@@ -188,6 +200,7 @@ impl Driver {
             "EndpointOperInfo" => {
                 let call = read::<Endpoint>(body)?;
                 self.ensure_interface_name(&call.endpoint_id).await?;
+                self.ensure_plain_host_address(&call.endpoint_id).await;
                 Ok(json!({"Value": {}}))
             }
             _ => constant_response(path).ok_or_else(|| DriverError::UnknownCall(name.to_owned())),

@@ -43,6 +43,7 @@ use swarm_engine_settings::DnsDefaults;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 use swarm_protocol::NodeNetwork;
 use swarm_types::{NetworkId, SCOPE_SWARM, TaskId};
+use tokio::sync::watch;
 
 /// Time for the data plane to set up or reject a new network.
 const NETWORK_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -503,6 +504,10 @@ impl EngineNetworks for DockerExecutor {
 
     fn dns_defaults(&self) -> DnsDefaults {
         self.engine.observe_config().config.dns()
+    }
+
+    fn watch_root_dir(&self) -> watch::Receiver<Option<PathBuf>> {
+        self.root_dir_tx.subscribe()
     }
 
     fn ensure_resolv_conf<'a>(&'a self, content: &'a str) -> ExecutorFuture<'a, PathBuf> {
