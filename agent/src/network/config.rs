@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 use swarm_protocol::{AgentView, AssignedTask, Generation, NetworkView};
-use swarm_types::{NetworkId, NodeId, TaskId, TaskState};
+use swarm_types::{NetworkId, NodeId, TaskId, TaskState, deploy::COMPOSE_LABEL};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(
@@ -35,6 +35,8 @@ pub struct MemberConfig {
     pub task_networks: BTreeSet<NetworkId>,
     /// The DNS servers of the tasks whose spec sets any.
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
+    /// The tasks that were deployed with `--compose`.
+    pub compose_tasks: BTreeSet<TaskId>,
 }
 
 impl NetworkConfig {
@@ -58,6 +60,11 @@ impl MemberConfig {
             if servers.is_empty() { None } else { Some((task.id, servers)) }
         });
 
+        let of_compose = view.tasks.values().filter(|task| {
+            let spec = view.specs.get(&task.spec);
+            spec.is_some_and(|spec| spec.service_labels.contains_key(COMPOSE_LABEL))
+        });
+
         let startable = view.tasks.values().filter(|task| {
             task.desired_state.is_desired()
                 || matches!(task.recorded_state, TaskState::Complete | TaskState::Failed)
@@ -74,6 +81,7 @@ impl MemberConfig {
             generation: view.generation,
             view: view.networks.clone(),
             name_servers: name_servers.collect(),
+            compose_tasks: of_compose.map(|task| task.id).collect(),
         }
     }
 

@@ -285,7 +285,9 @@ fn tables(
         let named = endpoints.iter().filter(|endpoint| !endpoint.table.network.ingress);
         let networks =
             named.clone().map(|endpoint| endpoint.table.network.id.to_string()).collect();
-        let own_names = own_names(&Vec::from_iter(named), &mut served);
+        let is_of_compose =
+            matches!(client_id, ClientId::Task(task) if member.compose_tasks.contains(&task));
+        let own_names = own_names(&Vec::from_iter(named), is_of_compose, &mut served);
         let client = Arc::new(Client { networks, forward, own_names });
 
         for endpoint in endpoints {
@@ -301,19 +303,26 @@ fn tables(
     }
 }
 
-/// Caches the names on each network that lead to a task in service.
-type ServedNames = HashMap<NetworkId, HashSet<String>>;
+/// Caches, for each network, how many tasks in service each name leads to.
+type ServedNames = HashMap<NetworkId, HashMap<String, usize>>;
 
 /// Maps the names of a task's service to the task itself, as long as they lead to no task in
 /// service. Otherwise a health check that uses such a name could never pass for the first task. A
 /// sidecar has the addresses of its primary, and so gets the same answers.
+///
+/// A task of a Compose project keeps these answers while it is the only one in service. Its program
+/// may listen on such a name, as Kafka does on `kafka:9092`, and cannot bind the VIP.
 fn own_names(
     endpoints: &[&ClientEndpoint<'_>],
+    is_of_compose: bool,
     served: &mut ServedNames,
 ) -> HashMap<String, Vec<IpAddr>> {
     let mut names = HashMap::new();
+
     // A replica that looks for the primary of its service must not find itself.
-    if endpoints.iter().all(|endpoint| endpoint.in_service || endpoint.is_member) {
+    let is_member = endpoints.iter().all(|endpoint| endpoint.is_member);
+    let is_in_service = endpoints.iter().all(|endpoint| endpoint.in_service);
+    if is_member || (is_in_service && !is_of_compose) {
         return names;
     }
 
@@ -323,17 +332,36 @@ fn own_names(
         }
     }
 
-    for table in endpoints.iter().map(|endpoint| endpoint.table) {
-        let served = served.entry(table.network.id).or_insert_with(|| names_in_service(table));
-        names.retain(|name, _| !served.contains(name));
+    for &ClientEndpoint { table, service, in_service, .. } in endpoints.iter().copied() {
+        let counts = served.entry(table.network.id).or_insert_with(|| count_served_names(table));
+        let served_by_itself: HashSet<String> = match service {
+            Some(id) if in_service && is_of_compose => service_names(table, id).collect(),
+            _ => HashSet::new(),
+        };
+
+        names.retain(|name, _| {
+            let count = counts.get(name).copied().unwrap_or_default();
+            count == usize::from(served_by_itself.contains(name))
+        });
     }
     names
 }
 
-fn names_in_service(table: &NetworkTable) -> HashSet<String> {
+fn count_served_names(table: &NetworkTable) -> HashMap<String, usize> {
     let in_service = table.endpoints.values().filter(|endpoint| endpoint.in_service);
-    let services = BTreeSet::from_iter(in_service.filter_map(|endpoint| endpoint.service));
-    services.into_iter().flat_map(|id| service_names(table, id)).collect()
+    let mut task_counts = HashMap::<ServiceId, usize>::new();
+    for service in in_service.filter_map(|endpoint| endpoint.service) {
+        *task_counts.entry(service).or_default() += 1;
+    }
+
+    let mut counts = HashMap::<String, usize>::new();
+    for (service, task_count) in task_counts {
+        // An alias may repeat the name.
+        for name in service_names(table, service).collect::<BTreeSet<_>>() {
+            *counts.entry(name).or_default() += task_count;
+        }
+    }
+    counts
 }
 
 /// Returns the name and the aliases in lower case, each also with the name of the network.

@@ -454,6 +454,7 @@ mod tests {
             generation: Generation::of(1),
             view: NetworkView::default(),
             name_servers: BTreeMap::new(),
+            compose_tasks: BTreeSet::new(),
         };
         for step in [NetworkConfig::Unknown, NetworkConfig::Member(member)] {
             config.send_replace(step);

@@ -82,6 +82,7 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfi
     MemberConfig {
         tasks: Arc::default(),
         task_networks: [].into(),
+        compose_tasks: [].into(),
         node: node(1),
         generation: Generation::of(1),
         view: NetworkView { tables, ..NetworkView::default() },
@@ -148,6 +149,22 @@ fn a_starting_task_gets_its_own_address_for_its_service_until_another_task_serve
         )
     );
     assert_eq!([own_names(1).len(), own_names(2).len()], [0, 0]);
+}
+
+#[test]
+fn the_only_task_of_a_compose_service_keeps_its_own_address_for_its_service() {
+    // Task 1 is in service. With three tasks, so is task 2.
+    let own_names = |count: u8| {
+        let mut member = member(vec![table(1, "net", count, |_| {})], &[]);
+        member.compose_tasks.insert(task(1));
+        client(&tables_of(&member), 1).own_names
+    };
+
+    let (alone, beside_replica) = (own_names(2), own_names(3));
+
+    assert_eq!(alone["web"], [address("10.0.1.11")]);
+    assert_eq!(alone["www"], [address("10.0.1.11")]);
+    assert!(beside_replica.is_empty());
 }
 
 #[test]

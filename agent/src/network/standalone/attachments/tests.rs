@@ -65,6 +65,7 @@ impl FakeManagers {
             generation: Generation::of(1),
             view,
             name_servers: BTreeMap::new(),
+            compose_tasks: [].into(),
         };
         self.config.send_replace(NetworkConfig::Member(member));
     }
