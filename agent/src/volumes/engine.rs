@@ -35,6 +35,24 @@ impl VolumeHost {
     ) -> Result<Vec<Value>, VolumeError> {
         wait_for(self.engine.list_containers(listing, filters).json_items())
     }
+
+    /// Whether a listed container is stopped, and the next start of dockerd starts it. Only the
+    /// policy `unless-stopped` remembers a `docker stop`.
+    fn returns_with_engine(&self, listed: &Value) -> Result<bool, VolumeError> {
+        if is_running(listed) {
+            return Ok(false);
+        }
+
+        let id = listed["Id"].as_str().unwrap_or_default();
+        let container =
+            wait_for(self.engine.inspect_container(id).json().optional())?.unwrap_or_default();
+
+        Ok(match container["HostConfig"]["RestartPolicy"]["Name"].as_str() {
+            Some("always") => true,
+            Some("on-failure") => container["State"]["ExitCode"] != 0,
+            _ => false,
+        })
+    }
 }
 
 impl swarm_volumes::Engine for VolumeHost {
@@ -102,13 +120,17 @@ impl swarm_volumes::Engine for VolumeHost {
                 continue;
             }
 
+            let returns_with_engine = self.returns_with_engine(container)?;
             for mount in container["Mounts"].as_array().into_iter().flatten() {
+                let is_writable = mount["RW"] == true;
                 let source_key = if mount["Type"] == "volume" { "Name" } else { "Source" };
                 mounts.push(ComposeMount {
                     service: text(label("service")),
                     source: text(&mount[source_key]),
                     target: text(&mount["Destination"]),
-                    has_running_writer: is_running(container) && mount["RW"] == true,
+                    has_running_writer: is_running(container) && is_writable,
+                    is_writable,
+                    returns_with_engine,
                 });
             }
         }

@@ -117,4 +117,10 @@ pub struct ComposeMount {
     pub source: String,
     pub target: String,
     pub has_running_writer: bool,
+    /// False from a node of 0.2.0.
+    #[serde(default)]
+    pub is_writable: bool,
+    /// The container is stopped, and the next start of dockerd starts it again.
+    #[serde(default)]
+    pub returns_with_engine: bool,
 }

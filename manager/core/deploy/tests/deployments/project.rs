@@ -202,13 +202,34 @@ fn the_containers_of_compose_lead_to_their_data() {
             source: source.into(),
             target: "/0".into(),
             has_running_writer: true,
+            is_writable: true,
+            returns_with_engine: false,
         });
         fixture.expect(LAPTOP, file, "error run `docker compose stop`");
         fixture.survey(3).mounts[0].has_running_writer = false;
+        fixture.survey(3).mounts[0].returns_with_engine = true;
+        fixture.expect(LAPTOP, file, "error run `docker update --restart=no");
+        fixture.survey(3).mounts[0].returns_with_engine = false;
         let first = fixture.expect(LAPTOP, file, "on node n3");
         fixture.store(&first);
         fixture.survey(3).mounts.clear();
         assert_eq!(fixture.expect(LAPTOP, file, source), first);
+    }
+}
+
+#[test]
+fn the_plan_names_the_data_of_compose_that_the_file_does_not_mount() {
+    for source in ["app_data", "/app/db"] {
+        let mut fixture = Fixture::with_data(&[(3, source)]);
+        fixture.survey(3).mounts.push(ComposeMount {
+            service: "s0".into(),
+            source: source.into(),
+            target: "/0".into(),
+            is_writable: true,
+            ..ComposeMount::default()
+        });
+
+        fixture.expect(LAPTOP, "", &format!("the tasks start without {source}, which Compose"));
     }
 }
 

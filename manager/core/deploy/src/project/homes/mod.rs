@@ -645,15 +645,24 @@ fn explain_compose_writers(inventory: &Inventory<'_>, file: &StackSpec) -> Optio
             .map(DataClaim::source),
     );
 
-    let mut writers = inventory
-        .compose_mounts
-        .iter()
-        .filter(|(_, mount)| mount.has_running_writer && written.contains(&*mount.source));
-    let (node, mount) = writers.find(|(_, mount)| !inventory.is_mounted(&mount.source))?;
+    let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
+        written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)
+    });
 
+    if let Some((node, mount)) = taken_over.clone().find(|(_, mount)| mount.has_running_writer) {
+        return Some(format!(
+            "a container of Compose still writes {} on node {}; \
+             run `docker compose stop` there first",
+            mount.source,
+            inventory.state.hostname(*node)
+        ));
+    }
+
+    let (node, mount) =
+        taken_over.find(|(_, mount)| mount.is_writable && mount.returns_with_engine)?;
     Some(format!(
-        "a container of Compose still writes {} on node {}; \
-         run `docker compose stop` there first",
+        "a stopped container of Compose would write {} on node {} again after a reboot; \
+         run `docker update --restart=no $(docker compose ps --all --quiet)` there first",
         mount.source,
         inventory.state.hostname(*node)
     ))

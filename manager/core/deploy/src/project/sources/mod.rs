@@ -4,17 +4,19 @@
 //! stack `site` would mount an empty `site_db`. It gets `blog_db` instead.
 //!
 //! `named_volumes`, `binds` and `anonymous_volumes` each decide one kind of mount. `file_source`
-//! has the searches that the first two share.
+//! has the searches that the first two share. `unmounted_data` names what none of them takes.
 
 mod anonymous_volumes;
 mod binds;
 mod file_source;
 mod named_volumes;
+mod unmounted_data;
 
 use super::{ProjectPlan, inventory::Inventory};
 use anonymous_volumes::keep_anonymous_volumes;
 use file_source::{FileSource, replace_source};
 use swarm_types::deploy::StackSpec;
+use unmounted_data::describe_unmounted_data;
 
 pub(super) fn choose_sources(
     inventory: &Inventory<'_>,
@@ -44,4 +46,6 @@ pub(super) fn choose_sources(
     for service in &mut spec.services {
         keep_anonymous_volumes(inventory, &mut service.spec, plan);
     }
+
+    plan.notes.extend(describe_unmounted_data(inventory, &file, spec));
 }

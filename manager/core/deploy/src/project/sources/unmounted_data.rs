@@ -1,0 +1,52 @@
+//! Names the data that a container of Compose has written, and that its new service leaves behind.
+//!
+//! Example: the file no longer has `data:/var/lib/db`, but the image declares that `VOLUME`.
+//! Compose has passed `data` on to each new container. The first task starts without it.
+
+use crate::project::{
+    inventory::Inventory,
+    mounts::{mounts_of, source_of, stack_mounts},
+};
+use std::{collections::BTreeSet, path::Path};
+use swarm_types::{deploy::StackSpec, volumes::is_generated_name};
+
+/// `file` has the sources of the file, and `chosen` those that the tasks get.
+pub(super) fn describe_unmounted_data(
+    inventory: &Inventory<'_>,
+    file: &StackSpec,
+    chosen: &StackSpec,
+) -> BTreeSet<String> {
+    let mounted = BTreeSet::from_iter(stack_mounts(chosen).map(|(_, mount)| source_of(mount)));
+
+    let mut notes = BTreeSet::new();
+    for &(node, old) in &inventory.compose_mounts {
+        // A service keeps its anonymous volumes, unless the file gives them up.
+        let is_kept = mounted.contains(old.source.as_str()) || is_generated_name(&old.source);
+        if is_kept || !old.is_writable || !inventory.has_data(&old.source) {
+            continue;
+        }
+
+        let mut specs = file.services.iter().map(|service| &service.spec);
+        let Some(spec) = specs.find(|spec| inventory.is_service(spec, &old.service)) else {
+            continue;
+        };
+
+        // The plan already says what each source of the file becomes.
+        let has_source = mounts_of(spec).any(|mount| {
+            !mount.source.is_empty() && Path::new(&mount.target) == Path::new(&old.target)
+        });
+        if has_source || inventory.deployed.contains_key(&*spec.name) {
+            continue;
+        }
+
+        notes.insert(format!(
+            "service {}: the tasks start without {}, which Compose has mounted at {}; \
+             its data stays on node {}, and needs that mount in the file",
+            spec.name,
+            old.source,
+            old.target,
+            inventory.state.hostname(node)
+        ));
+    }
+    notes
+}
