@@ -22,6 +22,7 @@ use swarm_types::{
     NodeId, NodeState, TaskState, Timestamp,
     claims::{CopyCondition, is_bind_path},
     members::MemberSettings,
+    volumes::replaced_volume_origin,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +76,11 @@ pub enum VolumeError {
          else: to give them up, run `swarm volume forget --node {node} {volume}` first"
     )]
     NewerCopy { volume: String, node: String },
+    #[error(
+        "{volume} has former files of {origin}, and no service mounts that name: \
+         to use them, mount it in a service, or copy them to {origin}"
+    )]
+    SetAside { volume: String, origin: String },
     /// The copy is lost or superseded.
     #[error("{cause}: {advice}")]
     Unusable { cause: String, advice: String },
@@ -322,6 +328,7 @@ pub fn adopt_volume(
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
     require_mountable(state, name, node)?;
+    require_not_set_aside(state, name)?;
 
     let replaced = find_replaced_copies(state, name, node, from)?;
     let mut absent_users = Vec::new();
@@ -360,6 +367,21 @@ fn require_mountable(state: &State, name: &str, node: &Node) -> Result<(), Volum
         }),
         _ => Ok(()),
     }
+}
+
+/// A restore has left the former files of `data` in `data.replaced.7`. Adopting that name would
+/// return no task to them, and the doctor would no longer report them as a newer copy.
+fn require_not_set_aside(state: &State, name: &str) -> Result<(), VolumeError> {
+    let Some(origin) = replaced_volume_origin(name) else { return Ok(()) };
+    let Some(volume) = state.volumes().named(name) else { return Ok(()) };
+
+    let is_newer = volume.copies.values().any(VolumeCopy::is_newer);
+    let is_mounted = volume.copies.values().any(|copy| !copy.slots.is_empty());
+    if is_newer && !is_mounted {
+        return Err(VolumeError::SetAside { volume: name.to_owned(), origin: origin.to_owned() });
+    }
+
+    Ok(())
 }
 
 /// Returns the nodes whose copies become outdated when `target` adopts the volume.

@@ -162,6 +162,18 @@ fn a_restore_in_place_sets_a_newer_copy_aside() {
 }
 
 #[test]
+fn adopt_refuses_a_newer_copy_that_was_set_aside() {
+    let mut world = saved(database());
+    restore(&mut world, of("data"), "");
+    complete(&mut world);
+    let set_aside = world.state.volumes().iter().find(|volume| volume.name != "data").unwrap();
+
+    let adoption = adopt_volume(&world.state, &set_aside.name, world.node("n1"), "", world.now);
+
+    assert!(adoption.unwrap_err().to_string().contains("has former files of data"));
+}
+
+#[test]
 fn a_forgotten_copy_is_reported_when_its_node_returns() {
     let mut world = database();
     world.down("n1");
