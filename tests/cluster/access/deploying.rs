@@ -15,7 +15,7 @@ const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/access/clien
 const GUIDE: &str = include_str!("../../../docs/guides/deploy-from-ci.md");
 
 pub(super) fn three_commands_deploy(cluster: &Cluster) -> Result<()> {
-    tag_shop_image(cluster)?;
+    tag_web_image(cluster, "shop/web:1")?;
     write_stack_file(cluster, "shop", "services: {hello: {image: 'shop/web:1'}}")?;
     admin(cluster, "swarm update --api=on")?;
     admin(cluster, "swarm user create ci --role deployer --stack shop --output ci.tar")?;
@@ -32,21 +32,26 @@ pub(super) fn three_commands_deploy(cluster: &Cluster) -> Result<()> {
 }
 
 /// The testbed has no registry.
-fn tag_shop_image(cluster: &Cluster) -> Result<()> {
+fn tag_web_image(cluster: &Cluster, name: &str) -> Result<()> {
     cluster
         .testbed()
         .hosts()
         .iter()
-        .try_for_each(|host| host.docker(&["tag", WEB_1, "shop/web:1"])?.ok().map(drop))
+        .try_for_each(|host| host.docker(&["tag", WEB_1, name])?.ok().map(drop))
 }
 
 pub(super) fn guide_passes(cluster: &Cluster) -> Result<()> {
-    tag_shop_image(cluster)?;
+    // A deployer may use the copy of a node only if the image has the name of its stack.
+    let stand_in = "site/web:1";
+    tag_web_image(cluster, stand_in)?;
+
     let yaml = GUIDE
         .split("```")
         .find_map(|block| block.strip_prefix("yaml\n"))
-        .context("the guide has no stack file")?;
-    std::fs::write(cluster.testbed().dir().join("home/shop.yml"), yaml)?;
+        .context("the guide has no stack file")?
+        .replace("nginx", stand_in);
+    std::fs::write(cluster.testbed().dir().join("home/site.yml"), yaml)?;
+
     run_walkthrough(cluster, "docs/guides/deploy-from-ci.md")
 }
 

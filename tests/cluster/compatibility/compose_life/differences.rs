@@ -1,4 +1,4 @@
-//! Lists how the life of a project differs from that under Compose. The guide has the same list.
+//! Lists how the life of a project differs under Compose. The reference has the same list.
 
 use super::facts::{Aspect, RUNNING, STOPPED, Storage};
 use super::project::{HealthCheck, MIGRATION, Project, Service, Slot};
@@ -193,10 +193,10 @@ mod tests {
     use super::KNOWN_DIFFERENCES;
 
     #[test]
-    fn the_guide_lists_exactly_the_known_differences() {
-        let path = swarm_testkit::repository_root().join("docs/guides/compose.md");
-        let guide = std::fs::read_to_string(path).unwrap();
-        let (_, section) = guide.split_once("\n## What still differs\n").unwrap();
+    fn the_reference_lists_exactly_the_known_differences() {
+        let path = swarm_testkit::repository_root().join("docs/reference/compose.md");
+        let reference = std::fs::read_to_string(path).unwrap();
+        let (_, section) = reference.split_once("\n## What still differs\n").unwrap();
 
         let entries = section.lines().filter_map(|line| line.strip_prefix("- **"));
         let titles = Vec::from_iter(entries.map(|entry| entry.split_once("**").unwrap().0));
