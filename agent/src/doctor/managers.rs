@@ -50,7 +50,8 @@ impl ManagerChecks {
                 "session",
                 format!("the agent has no session: {}", state.error).trim_end_matches(": "),
                 "Fix the other findings first. If the managers moved, run `swarm reconnect \
-                 MANAGER`",
+                 MANAGER`. If this host has returned to a snapshot from before a \
+                 `swarm ca --rotate`, run `swarm leave` and join again",
             ),
         };
 
