@@ -25,8 +25,8 @@ test-all: ## Also run all checks on hosts, the examples, the web UI and more see
 test-long: ## Run `make test-all`, 1,000 seeds, chaos, upgrades and the tests of the packages; PART=chaos runs one part
 	@sh scripts/test_long.sh $(PART)
 
-sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many
-	@sh scripts/setup.sh && . scripts/lib/build.sh && build --bins --package swarm-simulation && "$$target/debug/swarm-simulation" $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),0))
+sim: ## Run the simulation: SEED=7 for one seed, SEEDS=0..1000 for many, with an optimized build
+	@sh scripts/setup.sh && . scripts/lib/build.sh && $(if $(SEEDS),search_seeds $(SEEDS),replay_seed $(or $(SEED),0))
 
 bench: ## Compare with Docker Swarm, Nomad and etcd; ROW=writes runs one benchmark, ROW=list lists them
 	@sh scripts/bench.sh $(ROW)

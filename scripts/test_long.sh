@@ -20,9 +20,8 @@ run_test() {
 }
 
 run_seeds() {
-	build_optimized || return
 	for seeds in 0..1000 6000000..6000100 7000000..7000012 8000000..8000036 9000000..9000012 10000000..10000036; do
-		"$optimized/swarm-simulation" --seeds "$seeds" || return
+		search_seeds "$seeds" || return
 	done
 }
 

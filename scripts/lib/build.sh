@@ -52,6 +52,16 @@ build_optimized() {
 	)
 }
 
+# usage: replay_seed SEED. It shares the build of the tests, so that an edit compiles quickly.
+replay_seed() {
+	build --bins --package swarm-simulation && "$target/debug/swarm-simulation" --seed "$1"
+}
+
+# usage: search_seeds FIRST..END. It optimizes all crates, which takes longer than CI has and pays after some dozens of seeds.
+search_seeds() {
+	build --profile search --bins --package swarm-simulation && "$target/search/swarm-simulation" --seeds "$1"
+}
+
 as_root() {
 	if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --preserve-env env "PATH=$PATH:/usr/sbin" "$@"; fi
 }
