@@ -29,6 +29,32 @@ pub(super) fn exclusive_network<'a>(
     is_exclusive.then_some(mode)
 }
 
+/// Rejects a `network_mode` that confines the traffic in Compose and has no effect here.
+///
+/// For example, a service with `container:vpn` would run on the default network, and bypass the
+/// VPN. Without `--compose`, the key only causes a warning, as in Docker.
+fn check_network_mode(context: &StackContext<'_>, service: &Node<'_>) -> Result<()> {
+    let Some(mode) = service.get("network_mode") else { return Ok(()) };
+    if !context.is_compose() {
+        return Ok(());
+    }
+
+    match mode.value.as_str().unwrap_or_default() {
+        // These modes have their effect.
+        "host" | "none" => Ok(()),
+        text if text.starts_with("service:") => Ok(()),
+        // The default bridge confines nothing, and an unset variable asks for no mode.
+        "" | "bridge" | "default" => Ok(()),
+        text if text.starts_with("container:") => Err(mode.invalid(
+            "names a container, whose network no task can join: add that container to the file as \
+             a service, and make this service its sidecar with `network_mode: service:NAME`",
+        )),
+        _ => Err(mode.invalid(
+            "must be host, none, bridge or service:NAME: list any other network under `networks`",
+        )),
+    }
+}
+
 /// Returns the options of a bridge, which an overlay network replaces.
 pub(super) fn ignored_options(context: &StackContext<'_>) -> Result<Vec<String>> {
     if !context.is_compose() {
@@ -97,6 +123,8 @@ pub(super) fn for_service(
     key: &str,
     service: &Node<'_>,
 ) -> Result<Vec<NetworkAttachmentConfig>> {
+    check_network_mode(context, service)?;
+
     let used = network_settings(service)?;
     if let Some(network) = exclusive_network(context, service) {
         if !used.is_empty() {

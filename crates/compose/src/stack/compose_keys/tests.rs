@@ -176,6 +176,21 @@ fn a_remaining_difference_is_a_warning_or_an_error() {
 }
 
 #[test]
+fn only_the_flag_refuses_a_network_mode_that_a_task_would_bypass() {
+    for (mode, advice) in [("container:vpn", "its sidecar"), ("vpn", "under `networks`")] {
+        let text = file(&format!("network_mode: '{mode}'"));
+
+        let refusal = convert(Dialect::Compose, &text).err().unwrap();
+        let warnings = convert(Dialect::Stack, &text).unwrap().warnings.concat();
+
+        assert!(refusal.contains(advice), "{refusal}");
+        assert!(warnings.contains("network_mode"), "{warnings}");
+    }
+
+    assert!(convert(Dialect::Compose, &file("network_mode: bridge")).is_ok());
+}
+
+#[test]
 fn the_relative_device_of_a_volume_starts_at_the_project() {
     let text = file("volumes: ['v:/v']")
         + "\nvolumes: {v: {driver: local, driver_opts: {o: bind, device: ./data}}}";
