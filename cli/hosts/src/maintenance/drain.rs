@@ -30,6 +30,8 @@ pub struct DrainPolicy {
     pub is_temporary: bool,
     /// Whether the node accepts tasks again afterwards.
     pub is_reactivated: bool,
+    /// Whether the node is down, so that no volume can move away from it.
+    pub is_down: bool,
     pub move_volumes: bool,
     pub leave_data: bool,
     pub allow_downtime: bool,
@@ -119,6 +121,10 @@ impl DrainEffects {
             DrainWarningKind::Volume if policy.move_volumes => {
                 return self.notes.push(format!("volume {name} moves to another node"));
             }
+            DrainWarningKind::Volume if policy.is_removal && policy.is_down => {
+                "the volume leaves with the host, which is down, so start the host, or use \
+                 --leave-data"
+            }
             DrainWarningKind::Volume if policy.is_removal => {
                 "the volume leaves with the host, so use --move-volumes or --leave-data"
             }
@@ -155,6 +161,25 @@ impl DrainEffects {
 mod tests {
     use super::{DrainOutcome::*, *};
     use swarm_types::volumes::DrainWarningKind::*;
+
+    #[test]
+    fn only_a_node_that_is_up_gets_the_advice_to_move_its_volumes() {
+        let warnings = [DrainWarning {
+            kind: Volume,
+            name: "data".into(),
+            tasks: vec!["db.1".into()],
+            text: String::new(),
+        }];
+
+        for is_down in [false, true] {
+            let policy = DrainPolicy { is_removal: true, is_down, ..DrainPolicy::default() };
+
+            let advice = DrainEffects::of(&[], &warnings, policy).obstacles.concat();
+
+            assert!(advice.ends_with("--leave-data"), "{advice}");
+            assert_eq!(advice.contains("--move-volumes"), !is_down, "{advice}");
+        }
+    }
 
     #[test]
     fn lost_data_and_lasting_downtime_need_a_flag() {

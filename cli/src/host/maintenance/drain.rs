@@ -45,6 +45,7 @@ pub(super) async fn check_drain(
         return Err("the manager runs release 0.1; upgrade the hosts to release 0.2 first".into());
     };
 
+    let policy = DrainPolicy { is_down: member.state == NodeState::Down, ..policy };
     let effects = DrainEffects::of(&rows, &warnings, policy);
     require(effects.obstacles.is_empty(), effects.obstacles.join("\n"))?;
     Ok(effects.notes)

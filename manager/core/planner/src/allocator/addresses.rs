@@ -71,15 +71,7 @@ impl FreeAddresses {
     #[must_use]
     pub fn of(state: &State, network: &Network) -> Self {
         let subnets = network.subnets.iter().filter(|s| s.subnet.addr().is_ipv4());
-        let all = subnets.map(|s| {
-            let (first, last) = bounds(s);
-            let reserved: BTreeSet<u128> = std::iter::once(&s.gateway)
-                .chain(s.reserved.values())
-                .map(|a| to_integer(*a))
-                .collect();
-            capacity(s).saturating_sub(reserved.range(first..=last.max(first)).count() as u128)
-        });
-        let all = all.sum();
+        let all: u128 = subnets.map(count_assignable).sum();
 
         let held =
             state.addresses_of(network.id).take_while(|(address, _)| address.is_ipv4()).count()
@@ -347,8 +339,19 @@ fn cursors_of(network: &Network) -> Vec<IpAddr> {
 
 fn exhausted_message(network: &Network, is_v4: bool) -> String {
     let of_family = network.subnets.iter().filter(|s| s.subnet.addr().is_ipv4() == is_v4);
-    let all: u128 = of_family.map(capacity).sum();
+    let all: u128 = of_family.map(count_assignable).sum();
     format!("network {}: 0 of {all} addresses free", network.spec.name)
+}
+
+/// Counts the addresses that tasks and services can get. Each message names this total.
+fn count_assignable(subnet: &Subnet) -> u128 {
+    let (first, last) = bounds(subnet);
+    let reserved: BTreeSet<u128> = std::iter::once(&subnet.gateway)
+        .chain(subnet.reserved.values())
+        .map(|address| to_integer(*address))
+        .collect();
+
+    capacity(subnet).saturating_sub(reserved.range(first..=last.max(first)).count() as u128)
 }
 
 /// Counts the addresses that a subnet has for its gateway, tasks and services.

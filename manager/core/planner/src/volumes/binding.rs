@@ -12,7 +12,7 @@ use super::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
     },
-    obstacle::VolumeObstacle,
+    obstacle::{VolumeObstacle, advise_gathering},
     records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
     stack_files::find_unlisted_writer,
     unclaimed_writes::find_endangered_copies,
@@ -569,7 +569,10 @@ impl SlotRequest<'_, '_> {
                 SlotLocation::On(settled, _) if settled == node => {}
                 // An update adds the mount `uploads` of n2 to a slot that has `data` on n1.
                 SlotLocation::On(settled, first) => {
+                    let advice =
+                        advise_gathering(self.records.state, (first, settled), (volume, node));
                     return Err(VolumeObstacle::Scattered {
+                        advice: advice.into(),
                         volume: first.name.clone(),
                         host: first.copies[&settled].hostname.clone(),
                         other: volume.name.clone(),

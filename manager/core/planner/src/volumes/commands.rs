@@ -73,7 +73,8 @@ pub enum VolumeError {
     UnknownAge { volume: String, node: String },
     #[error(
         "volume {volume} on node {node} is a newer copy, which may have writes that exist nowhere \
-         else: to give them up, run `swarm volume forget --node {node} {volume}` first"
+         else: to keep them, return to that copy with `swarm volume adopt`; \
+         to give them up, run `swarm volume forget --node {node} {volume}` first"
     )]
     NewerCopy { volume: String, node: String },
     #[error(

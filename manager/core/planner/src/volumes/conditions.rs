@@ -296,7 +296,7 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
             if copy.condition == CopyCondition::Empty { None } else { copy.left_by.as_ref() };
         let (cause, advice) = match copy.condition.explain(&volume.name, &copy.hostname) {
             Some(damage) => damage,
-            None => explain_departure(volume, copy, left?),
+            None => explain_departure(state, volume, node, copy, left?),
         };
 
         let user = find_user(&records, volume)?;
@@ -310,7 +310,9 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
 
 /// Returns the cause and the advice.
 pub(crate) fn explain_departure(
+    state: &State,
     volume: &Volume,
+    node: NodeId,
     copy: &VolumeCopy,
     Departure { service, slot, .. }: &Departure,
 ) -> (String, String) {
@@ -333,6 +335,12 @@ pub(crate) fn explain_departure(
     let forget = format!("`swarm volume forget --node {host} {name}`");
     let advice = if is_bind_path(name) {
         format!("copy the files if the task needs them, and then run {forget}")
+    } else if state.node(node).is_none() {
+        // No move can read from a removed node.
+        format!(
+            "copy the files from the disk of the removed node if the task needs them, \
+             and then run {forget}"
+        )
     } else {
         format!(
             "bring it to the task with `swarm volume move --from {host} {name} {target}`, \

@@ -4,7 +4,8 @@
 //! recognizes it by that word. Return it in `Binding::Blocked`.
 
 use super::records::COPIES_MAX;
-use swarm_types::{NodeId, claims::SHARED_LABEL, volumes::WRITERS_LABEL};
+use swarm_state::{State, Volume, VolumeCopy};
+use swarm_types::{NodeId, volumes::WRITERS_LABEL};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum VolumeObstacle {
@@ -68,22 +69,22 @@ pub(crate) enum VolumeObstacle {
     SingleWriter { volume: String },
     #[error(
         "volume {volume} has another replica as its writer on the node of volume {deciding}, \
-         which the task needs too: \
-         lower the replicas, or allow several writers with the label {SHARED_LABEL}"
+         which the task needs too: lower the replicas"
     )]
     SiblingAtHome { volume: String, deciding: String },
+    /// Does not advise `swarm.volume.shared`: two members of a database would corrupt their files.
     #[error(
         "volume {volume} has another replica as its writer on each node that the task could use: \
-         add a node, lower the replicas, or allow several writers with the label {SHARED_LABEL}"
+         add a node, or lower the replicas"
     )]
     SiblingOnEachNode { volume: String },
 
     // The records lead to no single node.
     #[error(
         "volume {volume} is on node {host}, and volume {other} is on node {other_host}: \
-         bring them together with `swarm volume move`"
+         {advice}"
     )]
-    Scattered { volume: String, host: String, other: String, other_host: String },
+    Scattered { volume: String, host: String, other: String, other_host: String, advice: Box<str> },
     #[error(
         "volume {volume} is on {count} nodes ({hosts}): \
          choose one with a constraint, or with `swarm volume adopt {volume} NODE`"
@@ -91,4 +92,36 @@ pub(crate) enum VolumeObstacle {
     Ambiguous { volume: String, count: usize, hosts: String },
     #[error("volume {volume} is on {COPIES_MAX} nodes: add {{{{.Task.Slot}}}} to its name")]
     TooManyCopies { volume: String },
+}
+
+/// Returns the advice for two volumes of one task, each given with the node of its copy.
+///
+/// For example, the operator has adopted `data` on n2, and `logs` is still recorded on n1. If n2
+/// has the files of `logs` too, a move is the wrong command.
+pub(super) fn advise_gathering(
+    state: &State,
+    first: (&Volume, NodeId),
+    second: (&Volume, NodeId),
+) -> String {
+    // Each node may have a newer copy of the other's volume. The operator then chooses the node.
+    let mut options = Vec::new();
+    for ((volume, home), (_, target)) in [(first, second), (second, first)] {
+        let Some(target_node) = state.node(target) else { continue };
+        let name = &volume.name;
+        let host = &target_node.api.description.hostname;
+        let adopt = format!("`swarm volume adopt {name} {host}`");
+
+        if volume.copies.get(&target).is_some_and(VolumeCopy::is_newer) {
+            options.push(format!("continue on node {host} with its newer copy by {adopt}"));
+        } else if state.node(home).is_none() {
+            // No move can read from a removed node.
+            options.push(format!("run {adopt} if node {host} has those files, or restore them"));
+        }
+    }
+
+    if options.is_empty() {
+        "bring them together with `swarm volume move`".to_owned()
+    } else {
+        options.join(", or ")
+    }
 }

@@ -140,7 +140,7 @@ pub(crate) fn departure_warnings(records: &VolumeRecords<'_>, service: &Service)
             left.service == service.current.spec.name && copy.left_by != stored.left_by
         })?;
 
-        let (cause, advice) = explain_departure(volume, copy, left);
+        let (cause, advice) = explain_departure(records.state, volume, node, copy, left);
         Some(format!("{cause}: afterwards {advice}"))
     });
     warnings.collect()

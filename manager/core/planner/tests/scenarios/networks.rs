@@ -78,7 +78,7 @@ fn new_tasks_get_an_address_or_stay_pending() {
     assert_eq!(in_use(&world, blue), 5);
     let waiting = world.newest("web.6");
     assert_eq!(waiting.status.state, TaskState::Pending);
-    assert_eq!(waiting.status.err, "network blue: 0 of 6 addresses free");
+    assert_eq!(waiting.status.err, "network blue: 0 of 5 addresses free");
     world.scale("web", 3);
     world.settle();
     assert_eq!((world.running("web"), in_use(&world, blue)), (3, 4));
@@ -115,7 +115,7 @@ fn allocation_continues_in_the_next_subnet_and_covers_both_families() {
     // Each IPv4 subnet has five addresses. One of the ten is the VIP.
     let mut world = world.service_with("web", 10, on(blue)).settled();
     assert_eq!((world.running("web"), in_use(&world, blue)), (9, 20));
-    assert_eq!(world.newest("web.10").status.err, "network blue: 0 of 12 addresses free");
+    assert_eq!(world.newest("web.10").status.err, "network blue: 0 of 10 addresses free");
     let vips: Vec<_> =
         world.get("web").endpoint.virtual_ips.iter().map(|vip| vip.addr.clone()).collect();
     assert_eq!(vips, ["10.0.1.2/29", "fd00::2/64"]);

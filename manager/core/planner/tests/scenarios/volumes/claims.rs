@@ -156,6 +156,7 @@ fn a_replica_never_joins_its_sibling_unless_the_mount_is_shared() {
     ));
     world.commit(Actor::Operator, forget_volume(&world.state, "data", "n3", world.now).unwrap());
     assert_waits(&mut world, "db.3", "volume data has another replica as its writer");
+    assert!(!location(&mut world, "db.3").contains(SHARED_LABEL));
     assert_eq!(preview_placement(&world.state, &[world.get("db").id]).failures.len(), 1);
     world.update("db", label(SHARED_LABEL, "/data"));
     assert_eq!(location(&mut world, "db.3"), "n1");
@@ -263,6 +264,32 @@ fn data_that_stays_behind_is_named_until_a_move_brings_it() {
         assert_eq!(location(&mut world, "db.1"), "n2");
     }
     assert_eq!(problems(&world), [""; 0]);
+}
+
+#[test]
+fn no_move_is_advised_for_data_that_stayed_on_a_removed_node() {
+    let mut world = crowded(both(mount("data"), constrain(&["node.hostname==n1"])));
+    world.update("db", constrain(&["node.hostname==n2"]));
+    assert_eq!(location(&mut world, "db.1"), "n2");
+
+    world.remove_node("n1");
+
+    let advice = &unsettled_copies(&world.state)[0].advice;
+    assert!(advice.starts_with("copy the files from the disk of the removed node"), "{advice}");
+}
+
+#[test]
+fn after_the_adoption_of_one_volume_the_task_advises_that_of_the_other() {
+    let mut world = searched(World::with_nodes(2).service_with("db", 1, sticky("data logs")), &[]);
+    assert_eq!(location(&mut world, "db.1"), "n1");
+    world.remove_node("n1");
+    world.settle_for(10);
+
+    let adoption = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
+    world.commit(Actor::Operator, adoption);
+
+    let error = location(&mut world, "db.1");
+    assert!(error.contains("`swarm volume adopt logs n2`"), "{error}");
 }
 
 #[test]
