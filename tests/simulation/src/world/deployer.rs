@@ -21,7 +21,7 @@ use std::{
 use swarm_planner::service_status::replicas;
 use swarm_protocol::Subject;
 use swarm_state::{Service, State};
-use swarm_types::{Payload, STACK_LABEL, TaskSpec, access::GrantKind};
+use swarm_types::{Payload, STACK_LABEL, TaskSpec, access::GrantKind, autoscale::AUTOSCALE_LABEL};
 
 const STACK: &str = "wiki";
 const WEB: &str = "wiki_web";
@@ -87,12 +87,26 @@ pub(super) fn check_user_data(before: &State, state: &State) -> Result<(), Strin
             ));
         }
     }
+
     let count = count_replicas(state);
-    if policy.restricted && count > REPLICAS_QUOTA.max(count_replicas(before)) {
-        Err(format!("stack {STACK} has {count} replicas"))
-    } else {
-        Ok(())
+    let free_canaries = count_free_canaries(state);
+    let has_grown = count > count_replicas(before);
+    if policy.restricted && has_grown && count > REPLICAS_QUOTA + free_canaries {
+        return Err(format!(
+            "stack {STACK} has {count} replicas, of which {free_canaries} are free canaries"
+        ));
     }
+    Ok(())
+}
+
+/// A canary may exceed the quota by as much as the autoscaler holds above its minimum.
+fn count_free_canaries(state: &State) -> u64 {
+    let has_canary = state.service_named(WEB).is_some_and(|web| web.canary.is_some());
+    let is_scaled_up = state.service_named(WORKER).is_some_and(|worker| {
+        worker.current.spec.labels.contains_key(AUTOSCALE_LABEL) && replicas(worker) > 1
+    });
+
+    u64::from(has_canary && is_scaled_up)
 }
 
 /// The extra tasks of an update are free, except for those of a waiting canary.
