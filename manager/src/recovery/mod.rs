@@ -8,5 +8,5 @@ pub mod known_managers;
 pub mod member;
 pub mod rebuild;
 mod rehearsal;
-pub(crate) mod restore;
+pub mod restore;
 pub mod runs;

@@ -123,7 +123,7 @@ fn read_backup(
 
 /// Prepares the state for the node `own`, which it does not contain yet. With a `request`, the
 /// volumes come back too.
-pub(super) fn start_epoch(
+pub fn start_epoch(
     state: &mut State,
     own: NodeId,
     request: Option<ClusterRestore>,
@@ -186,7 +186,7 @@ async fn require_managers_gone(state: &State, peers: &Peers) -> Result<()> {
 }
 
 /// Acts as the planner, the only actor that may orphan tasks.
-pub(super) fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>) -> Result<()> {
+pub fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>) -> Result<()> {
     let changes = plan(state);
     let batch = Batch { by: Actor::Planner, guards: vec![], changes };
     let applied = state.apply(state.applied() + 1, vec![batch]);
@@ -199,7 +199,7 @@ pub(super) fn apply(state: &mut State, plan: impl FnOnce(&State) -> Vec<Change>)
 
 /// Installs the state as the snapshot of a former leader, and waits until this manager has
 /// succeeded it.
-pub(crate) async fn install(raft: &RaftNode, state: State, member: Member) -> Result<()> {
+pub async fn install(raft: &RaftNode, state: State, member: Member) -> Result<()> {
     // No real member has the id zero.
     let term = 1;
     let former_leader = 0;

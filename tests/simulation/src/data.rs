@@ -4,6 +4,7 @@
 //! 2. Its writer finds all writes. A service without the label leaves only a node that cannot run
 //!    it, and the state names the left copy.
 //! 3. No prune removes the newest copy.
+//! 4. Nothing changes a newer copy until the operator settles it.
 
 use crate::host::volumes::SimulatedVolumes;
 use swarm_state::{CopyState, Key, State};
@@ -33,16 +34,22 @@ pub(crate) fn check_data(
     placements: &mut PlacementTrace,
 ) -> Result<(), String> {
     check_placements(world, placements)?;
-    match world.volumes.writers(STICKY_VOLUME)[..] {
-        [] => {}
-        [(node, task)] => world.volumes.write(STICKY_VOLUME, node, task)?,
-        ref writers => return Err(format!("the sticky volume has several writers: {writers:?}")),
-    }
+    world.volumes.check_newer_copies()?;
+    write_sticky(world.volumes, STICKY_VOLUME)?;
     world
         .volumes
         .writers(UNLABELLED_VOLUME)
         .into_iter()
         .try_for_each(|(node, task)| write_unlabelled(world, node, task))
+}
+
+/// Lets the only writer of a sticky volume write once.
+pub(crate) fn write_sticky(volumes: &SimulatedVolumes, name: &str) -> Result<(), String> {
+    match volumes.writers(name)[..] {
+        [] => Ok(()),
+        [(node, task)] => volumes.write(name, node, task),
+        ref writers => Err(format!("the sticky volume {name} has several writers: {writers:?}")),
+    }
 }
 
 /// A container behind a partition may run beside its successor, or start without a report. It gets

@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod backups;
+mod compose_project;
 mod convergence;
 mod copies;
 mod deployer;
@@ -11,12 +12,15 @@ mod devices;
 mod distance;
 mod faults;
 mod incidents;
+mod lost_host;
 mod members;
 mod networks;
 mod partitions;
 pub(crate) mod phases;
 mod rebalance;
+mod requests;
 mod schedules;
+mod second_site;
 mod sidecars;
 mod steady_services;
 mod stops;
@@ -117,6 +121,7 @@ pub(crate) struct World {
     pub(crate) oracle: Oracle,
     pub(crate) hosts: Vec<Host>,
     copy: Option<copies::HostCopy>,
+    second_site: Option<second_site::SecondSite>,
     /// The first hosts start as managers.
     initial_managers: usize,
     clients: Process,
@@ -142,6 +147,7 @@ pub(crate) struct World {
     absences: stops::AbsenceTrace,
     database: members::Database,
     members: members::MemberTrace,
+    project: compose_project::ProjectTrace,
     /// The time by which the container of each ended task must have stopped.
     stops_due: BTreeMap<TaskId, Duration>,
     events: Vec<String>,
@@ -180,6 +186,7 @@ impl World {
         Self {
             hosts,
             copy: None,
+            second_site: None,
             initial_managers,
             rng,
             operator: Operator {
@@ -214,6 +221,7 @@ impl World {
             absences: stops::AbsenceTrace::default(),
             database: members::Database::default(),
             members: members::MemberTrace::default(),
+            project: compose_project::ProjectTrace::default(),
             stops_due: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -350,6 +358,15 @@ impl World {
         if let Some((process, _)) = &self.intruder {
             process.run(TICK);
         }
+
+        if let Some(site) = &mut self.second_site {
+            site.run(self.now, &self.hosts)?;
+
+            // No host follows the state of the first site any more.
+            if site.returning_host.is_some() {
+                return Ok(());
+            }
+        }
         self.check()
     }
 
@@ -359,11 +376,10 @@ impl World {
         if !host.agent.is_up() {
             return;
         }
-        let running = host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
-        if let Some(orders) = running.and_then(|running| running.orders.borrow().clone())
-            && orders.generation.index > host.assigned_role.0
+        if let Some((index, role)) = host.agent_setup.ordered_role()
+            && index > host.assigned_role.0
         {
-            host.assigned_role = (orders.generation.index, orders.role);
+            host.assigned_role = (index, role);
         }
         if std::mem::take(
             &mut *host.manager_setup.removed.lock().expect("the lock is not poisoned"),
@@ -489,6 +505,9 @@ impl World {
                 )?;
                 deployer::check_user_data(&self.newest, &state)?;
                 deployer_backups::check_retention(&self.newest, &state)?;
+                whole_stack::check_state(&state)?;
+                self.project.check(&self.newest, &state)?;
+                self.volumes.observe_restores(&state);
                 self.newest = state;
             }
         }
@@ -497,9 +516,7 @@ impl World {
 
     fn check(&mut self) -> Result<(), String> {
         for host in &mut self.hosts {
-            let running =
-                host.agent_setup.running.lock().expect("the lock is not poisoned").clone();
-            if let Some(generation) = running.map(|running| running.worker.generation()) {
+            if let Some(generation) = host.agent_setup.generation() {
                 if generation < host.generation {
                     return Err(format!(
                         "node {} went back from {:?} to {generation:?}",
@@ -528,7 +545,6 @@ impl World {
                 .find(|index| node_id(*index) == node)
                 .map_or(0, |index| self.hosts[index].generation.index)
         });
-        self.volumes.observe_restores(&self.newest);
         whole_stack::run_containers(self)?;
         members::run_containers(self)?;
         copies::check(self)?;
@@ -714,6 +730,7 @@ impl Host {
             bug,
             join: vec![addr(0)],
             initial_nodes: None,
+            restored: None,
             heartbeat_period: Some(HEARTBEAT_PERIOD),
             running: Arc::default(),
             joined: Arc::default(),

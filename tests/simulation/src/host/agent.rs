@@ -34,7 +34,7 @@ use swarm_protocol::{
     paths,
     usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
 };
-use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources};
+use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources, Role};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -89,7 +89,21 @@ impl AgentSetup {
     }
 
     pub(crate) fn has_session(&self) -> bool {
-        self.session_state().manager.is_some()
+        let running = self.running.lock().expect("the lock is not poisoned");
+        running.as_ref().is_some_and(|running| running.session.borrow().manager.is_some())
+    }
+
+    /// Returns the generation of the assignments, or `None` while the agent is down.
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        let running = self.running.lock().expect("the lock is not poisoned");
+        running.as_ref().map(|running| running.worker.generation())
+    }
+
+    /// Returns the role that the agent last received, after its log index.
+    pub(crate) fn ordered_role(&self) -> Option<(u64, Role)> {
+        let running = self.running.lock().expect("the lock is not poisoned");
+        let orders = running.as_ref()?.orders.borrow();
+        orders.as_ref().map(|orders| (orders.generation.index, orders.role))
     }
 }
 

@@ -28,7 +28,23 @@ pub(crate) struct BucketContents {
     pub(super) origins: BTreeMap<String, String>,
     /// The time and the records of the state that a restore would take.
     latest_state: (Timestamp, BackupTables),
-    survey: TargetSurvey,
+    /// By the id of their snapshot.
+    pub(crate) states: BTreeMap<String, State>,
+    pub(crate) survey: TargetSurvey,
+    /// The log index at the last check. A change that could fail the check resets it.
+    checked_index: Option<u64>,
+}
+
+impl BucketContents {
+    /// The real program compares the epochs before each write.
+    fn require_owner(&self, order: &RepositoryOrder) -> Result<(), CopyError> {
+        match (order.repository.epoch, self.survey.owner()) {
+            (Some(epoch), Some(owner)) if epoch != owner.epoch => {
+                Err(CopyError::Refused("another swarm owns the target".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Bucket {
@@ -37,19 +53,30 @@ impl Bucket {
     }
 
     /// Fails if a restore from the cluster, or from the bucket alone, would miss a snapshot.
+    /// `state` is that of the swarm which should own the bucket.
     pub(crate) fn check(&self, state: &State) -> Result<(), String> {
-        let contents = self.contents();
+        let mut contents = self.contents();
+        if contents.checked_index.replace(state.applied()) == Some(state.applied()) {
+            return Ok(());
+        }
+        let Some(cluster) = state.cluster() else { return Ok(()) };
+
         // Elections and lost responses must not look like the work of a second swarm.
-        if let Some(notice) = contents.survey.notices.first() {
-            return Err(format!("the only swarm has stopped its backups: {notice:?}"));
+        let mut notices = contents.survey.notices.iter();
+        if let Some(notice) = notices.find(|notice| notice.epoch == cluster.epoch) {
+            return Err(format!("the owner of the bucket has stopped its backups: {notice:?}"));
         }
 
+        // A saved state lists earlier states that have expired since, and so does its restore.
         let saved = contents
             .latest_state
             .1
             .sources()
             .filter(|source| source.subject != BackupSubject::State);
-        let mut named = state.backups().sources().chain(saved).flat_map(|source| &source.snapshots);
+        let own = state.backups().sources().filter(|source| {
+            source.subject != BackupSubject::State || cluster.restored_at.is_none()
+        });
+        let mut named = own.chain(saved).flat_map(|source| &source.snapshots);
         let missing = named.find(|snapshot| !contents.snapshots.contains_key(&snapshot.id));
         missing.map_or(Ok(()), |snapshot| Err(format!("the bucket lacks {snapshot:?}")))
     }
@@ -61,6 +88,8 @@ impl Bucket {
         files: u64,
     ) -> Result<Snapshot, CopyError> {
         transfer().await?;
+        self.contents().require_owner(order)?;
+
         let snapshot = Snapshot {
             id: format!("{:064x}", rand::random::<u128>()),
             time,
@@ -127,6 +156,9 @@ impl BackupRunner for SimulatedVolumes {
                 run: label_state_backup(&state).remove(RUN_LABEL),
             });
 
+            self.bucket.contents().states.insert(snapshot.id.clone(), state.clone());
+            self.bucket.contents().checked_index = None;
+
             if self.bucket.contents().latest_state.0 <= time {
                 self.bucket.contents().latest_state = (time, state.backups().clone());
             }
@@ -155,8 +187,11 @@ impl BackupRunner for SimulatedVolumes {
 
             transfer().await?;
             let mut contents = self.bucket.contents();
+            contents.checked_index = None;
             match operation {
                 Operation::Forget(ids) => {
+                    contents.require_owner(order)?;
+                    contents.states.retain(|id, _| !ids.contains(id));
                     contents.snapshots.retain(|id, _| !ids.contains(id));
                     contents.survey.states.retain(|saved| !ids.contains(&saved.id));
                 }

@@ -16,7 +16,7 @@ use swarm_agent::executor::{
     fake::{FakeEngine, Hooks, Operation},
 };
 use swarm_agent::network::NetworkConfig;
-use swarm_types::{NetworkId, PortProtocol, TaskId};
+use swarm_types::{MountType, NetworkId, PortProtocol, TaskId};
 use tokio::sync::watch;
 
 /// The running task that holds each address, across all hosts.
@@ -112,6 +112,13 @@ impl Engine {
         self.0.state().hooks.running.iter().copied().collect()
     }
 
+    /// Returns the running containers that write the volume.
+    pub(crate) fn writers(&self, volume: &str) -> Vec<TaskId> {
+        let state = self.0.state();
+        let writers = state.hooks.writers.iter().filter(|(_, written)| written == volume);
+        writers.map(|(task, _)| *task).collect()
+    }
+
     pub(crate) fn list_checked_processes(&self) -> Vec<CheckedProcess> {
         let state = self.0.state();
 
@@ -161,6 +168,7 @@ struct ContainerResources {
     ports: Vec<(PortProtocol, u32)>,
     devices: BTreeSet<String>,
     addresses: Vec<(NetworkId, IpAddr)>,
+    written_volumes: Vec<String>,
 }
 
 #[derive(Default)]
@@ -170,6 +178,8 @@ pub(crate) struct EngineMonitor {
     /// The containers with a health check.
     checked: BTreeSet<TaskId>,
     running: BTreeSet<TaskId>,
+    /// The running containers, with each volume that they write. Each tick reads it several times.
+    writers: BTreeSet<(TaskId, String)>,
     /// The running containers whose stop hook has begun.
     in_stop_hook: BTreeSet<TaskId>,
     stopped: Vec<TaskId>,
@@ -243,12 +253,18 @@ impl Hooks for EngineMonitor {
                     .iter()
                     .map(|a| (a.network, a.address.addr().into()))
                     .collect();
+                let written = config
+                    .spec
+                    .mounts
+                    .iter()
+                    .filter(|mount| mount.kind == MountType::Volume && !mount.read_only);
                 self.resources.insert(
                     task,
                     ContainerResources {
                         ports,
                         devices: config.host_settings.cdi_devices.clone(),
                         addresses,
+                        written_volumes: written.map(|mount| mount.source.clone()).collect(),
                     },
                 );
             }
@@ -279,7 +295,8 @@ impl EngineMonitor {
     fn record_start(&mut self, task: TaskId) {
         self.read_assigned_addresses(task);
 
-        let ContainerResources { ports, devices, addresses } = &self.resources[&task];
+        let ContainerResources { ports, devices, addresses, written_volumes } =
+            &self.resources[&task];
         if let Some(other) = self
             .running
             .iter()
@@ -306,6 +323,7 @@ impl EngineMonitor {
             }
         }
         self.running.insert(task);
+        self.writers.extend(written_volumes.iter().map(|volume| (task, volume.clone())));
         self.start_count += 1;
         self.start_numbers.insert(task, self.start_count);
     }
@@ -316,6 +334,7 @@ impl EngineMonitor {
 
         let was_running = self.running.remove(&task);
         if was_running {
+            self.writers.retain(|(writer, _)| *writer != task);
             self.addresses
                 .lock()
                 .expect("the lock is not poisoned")

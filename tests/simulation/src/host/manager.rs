@@ -19,7 +19,7 @@ use swarm_manager::{
     ca,
     controllers::{self, HintSender},
     leader_client::LeaderClient,
-    recovery::runs,
+    recovery::{restore, runs},
     server::{self, Handlers},
 };
 use swarm_nodes::{logs::Logs, relay::Nodes};
@@ -32,7 +32,7 @@ use swarm_raft::{
 };
 use swarm_raftlog::{Keys, RaftLog};
 use swarm_rpc::RpcError;
-use swarm_state::{Batch, Change, Cluster, Node, Object};
+use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_store::{Leadership, Store, call::PeerAddr, loops::Loops, peer::Peers};
 use swarm_types::{Actor, Availability, Role, Swarm, SwarmSpec, Timestamp, TlsInfo, Version};
 use tokio::sync::watch;
@@ -70,6 +70,8 @@ pub(crate) struct ManagerSetup {
     /// Set only for the manager that creates the cluster: the host index and role of every other
     /// node.
     pub(crate) initial_nodes: Option<Vec<(usize, Role)>>,
+    /// Set only for the manager that restores a cluster.
+    pub(crate) restored: Option<State>,
     pub(crate) running: Arc<Mutex<Option<RunningManager>>>,
     /// Set once the manager is a Raft member. Replaces the daemon's member file.
     pub(crate) joined: Arc<Mutex<bool>>,
@@ -284,7 +286,10 @@ async fn run_membership(
 /// Returns `false` if the node was demoted in the meantime.
 async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> bool {
     let own = addr(setup.host_index);
-    if let Some(others) = &setup.initial_nodes {
+    if let Some(state) = &setup.restored {
+        let member = Member { node_id: node_id(setup.host_index), addr: own };
+        restore::install(raft, state.clone(), member).await.expect("the state is installed");
+    } else if let Some(others) = &setup.initial_nodes {
         raft.initialize(Member { node_id: node_id(setup.host_index), addr: own.clone() })
             .await
             .expect("a group of one");

@@ -2,12 +2,15 @@
 //!
 //! The content of a copy is the number of its last write. A writer that finds another number than
 //! the newest has missed a write.
+//!
+//! A restore or `volume forget` may leave the last writes of a volume on one node only. That *newer
+//! copy* must keep its number until the operator settles it.
 
 use super::{bucket::Bucket, engine::Engine};
 use futures_util::future::BoxFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, atomic::AtomicU64},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
 use swarm_nodes::streams::{
@@ -42,9 +45,14 @@ struct VolumeHistory {
     start_indexes: BTreeMap<u64, u64>,
     /// The parts that have reached the agent of their target.
     delivered: BTreeSet<MovePart>,
-    downloaded: BTreeSet<MovePart>,
+    downloaded: BTreeSet<(MovePart, String)>,
     /// An entry stays until the restore has completed or is undone.
-    restores: BTreeMap<MovePart, StagedSnapshot>,
+    restores: BTreeMap<(MovePart, String), StagedSnapshot>,
+    /// The number of the last write to each newer copy.
+    newer_copies: BTreeMap<(NodeId, String), u64>,
+    /// The containers that ran on a copy when it was replaced. Their host is cut off, so they get
+    /// no requests.
+    stale_writers: BTreeSet<(TaskId, String)>,
     effects: Vec<NodeEffect>,
 }
 
@@ -58,7 +66,6 @@ impl VolumeHistory {
 }
 
 struct StagedSnapshot {
-    volume: String,
     writes: u64,
     /// The former contents, once the snapshot is installed.
     set_aside: Option<u64>,
@@ -69,7 +76,7 @@ struct StagedSnapshot {
 pub(crate) struct SimulatedVolumes {
     engines: BTreeMap<NodeId, Engine>,
     history: Mutex<VolumeHistory>,
-    pub(crate) bucket: Bucket,
+    pub(crate) bucket: Arc<Bucket>,
 }
 
 impl SimulatedVolumes {
@@ -77,17 +84,33 @@ impl SimulatedVolumes {
         Self { engines, ..Self::default() }
     }
 
-    /// Returns the running containers that write the volume.
+    /// Returns the volumes of another site, which shares the bucket. Its writers of the `followed`
+    /// volumes must find all writes of this site, or those of a completed restore.
+    pub(crate) fn for_other_site(
+        &self,
+        engines: BTreeMap<NodeId, Engine>,
+        followed: &[&str],
+    ) -> Self {
+        let mut last_writes = self.history().last_writes.clone();
+        last_writes.retain(|name, _| followed.contains(&name.as_str()));
+
+        let history = Mutex::new(VolumeHistory { last_writes, ..VolumeHistory::default() });
+        Self { engines, history, bucket: Arc::clone(&self.bucket) }
+    }
+
+    /// Returns the running containers that write the volume, except for the stale ones.
     pub(crate) fn writers(&self, name: &str) -> Vec<(NodeId, TaskId)> {
-        let running = self
-            .engines
-            .iter()
-            .flat_map(|(node, engine)| engine.running().into_iter().map(|task| (*node, task)));
-        running
-            .filter(|(node, task)| {
-                self.engines[node].executor().written_volumes(*task).iter().any(|own| own == name)
-            })
-            .collect()
+        let history = self.history();
+        let is_stale = |task: TaskId| {
+            history.stale_writers.iter().any(|(stale, volume)| *stale == task && volume == name)
+        };
+
+        let mut writers = Vec::new();
+        for (node, engine) in &self.engines {
+            let current = engine.writers(name).into_iter().filter(|task| !is_stale(*task));
+            writers.extend(current.map(|task| (*node, task)));
+        }
+        writers
     }
 
     /// Fails unless the task finds all earlier writes.
@@ -136,23 +159,87 @@ impl SimulatedVolumes {
     /// move has left on its target.
     pub(crate) fn prune(&self, node: NodeId, state: &State) -> Result<(), String> {
         let history = self.history();
-        let needed =
-            Vec::from_iter(history.last_writes.iter().filter(|(name, (last_node, total))| {
-                let installed = history.installed_attempt(node, name);
-                let is_target =
-                    state.volumes().active_moves().any(|moving| installed == Some(moving.attempt));
-                let is_home = state
-                    .volumes()
-                    .named(name)
-                    .is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
-                self.read(name, node) == Some(*total)
-                    && (*last_node == node || is_home || is_target)
-            }));
+        let newest_copies = Vec::from_iter(
+            history
+                .last_writes
+                .iter()
+                .filter(|(name, (_, total))| self.read(name, node) == Some(*total)),
+        );
+
         let removed = self.engines[&node].executor().prune_volumes();
-        let lost = needed.into_iter().find(|(name, _)| removed.contains(name));
-        lost.map_or(Ok(()), |(name, _)| {
-            Err(format!("a prune on node {node} has removed the newest copy of volume {name}"))
-        })
+
+        for (name, (last_node, _)) in newest_copies {
+            if !removed.contains(name) {
+                continue;
+            }
+
+            let installed = history.installed_attempt(node, name);
+            let is_target =
+                state.volumes().active_moves().any(|moving| installed == Some(moving.attempt));
+            let is_home = state
+                .volumes()
+                .named(name)
+                .is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
+            if *last_node == node || is_home || is_target {
+                return Err(format!(
+                    "a prune on node {node} has removed the newest copy of volume {name}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a prune, a move or a writer has changed a newer copy.
+    pub(crate) fn check_newer_copies(&self) -> Result<(), String> {
+        for ((node, name), writes) in &self.history().newer_copies {
+            let present = self.read(name, *node);
+            if present != Some(*writes) {
+                return Err(format!(
+                    "the newer copy of volume {name} on node {node} had {writes} writes, and now \
+                     has {present:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the volumes of which the node has a newer copy.
+    pub(crate) fn list_newer_copies(&self, node: NodeId) -> Vec<String> {
+        let history = self.history();
+        let own = history.newer_copies.keys().filter(|(holder, _)| *holder == node);
+        own.map(|(_, name)| name.clone()).collect()
+    }
+
+    /// The operator lets the next writer start empty.
+    pub(crate) fn forget(&self, name: &str) {
+        let mut history = self.history();
+        if let Some((node, _)) = history.last_writes.remove(name) {
+            self.record_newer_copy(&mut history, name, node);
+        }
+    }
+
+    /// The operator gives up a newer copy.
+    pub(crate) fn settle(&self, name: &str, node: NodeId) {
+        self.history().newer_copies.remove(&(node, name.to_owned()));
+    }
+
+    /// The operator returns to a newer copy, so the present one becomes a newer copy in turn.
+    pub(crate) fn adopt(&self, name: &str, node: NodeId) {
+        self.forget(name);
+
+        let mut history = self.history();
+        let writes = history.newer_copies.remove(&(node, name.to_owned()));
+        let writes = writes.expect("the operator adopts only a newer copy");
+        history.last_writes.insert(name.to_owned(), (node, writes));
+    }
+
+    fn record_newer_copy(&self, history: &mut VolumeHistory, name: &str, node: NodeId) {
+        // The host belongs to another site, or the copy has nothing to lose.
+        let Some(writes @ 1..) = self.read(name, node) else { return };
+        history.newer_copies.insert((node, name.to_owned()), writes);
+
+        let writers = self.engines[&node].writers(name);
+        history.stale_writers.extend(writers.into_iter().map(|task| (task, name.to_owned())));
     }
 
     /// A real copy needs the session of its target, which also delivers the claim. `assigned_index`
@@ -172,13 +259,33 @@ impl SimulatedVolumes {
     pub(crate) fn observe_restores(&self, state: &State) {
         let mut history = self.history();
         for ended in state.volumes().moves().filter(|ended| ended.phase == MovePhase::Completed) {
-            // No rule follows the contents of a volume without recorded writes.
-            if let Some(staged) = history.restores.remove(&(ended.attempt, ended.target))
-                && history.last_writes.contains_key(&staged.volume)
-            {
-                history.last_writes.insert(staged.volume, (ended.target, staged.writes));
+            for name in &ended.volumes {
+                let key = ((ended.attempt, ended.target), name.clone());
+                let Some(staged) = history.restores.remove(&key) else { continue };
+                // No rule follows the contents of a volume without recorded writes.
+                let Some(last) = history.last_writes.get_mut(name) else { continue };
+
+                let (last_node, _) = std::mem::replace(last, (ended.target, staged.writes));
+                if last_node == ended.source && last_node != ended.target {
+                    self.record_newer_copy(&mut history, name, last_node);
+                }
             }
         }
+    }
+
+    fn exchange_files(&self, order: &RestoreOrder) {
+        let mut history = self.history();
+        let key = ((order.attempt, order.target), order.volume.clone());
+        let Some(staged) = history.restores.get_mut(&key) else { return };
+        if staged.set_aside.is_some() {
+            return;
+        }
+
+        staged.set_aside = Some(self.read(&order.volume, order.target).unwrap_or_default());
+        self.engines[&order.target].executor().install_volume(&order.volume, staged.writes);
+
+        // A real node keeps the former files under another name, which only its gateway protects.
+        history.newer_copies.remove(&(order.target, order.volume.clone()));
     }
 
     /// The intruder's node has no engine.
@@ -267,7 +374,8 @@ impl VolumeCopier for SimulatedVolumes {
         }
         Box::pin(async move {
             transfer().await?;
-            let staged = self.history().restores.remove(&(order.attempt, order.target));
+            let key = ((order.attempt, order.target), order.volume.clone());
+            let staged = self.history().restores.remove(&key);
             if let Some(former) = staged.and_then(|staged| staged.set_aside) {
                 self.engines[&order.target].executor().install_volume(&order.volume, former);
             }
@@ -300,11 +408,9 @@ impl VolumeRestorer for SimulatedVolumes {
 
             let mut history = self.history();
             // A deposed leader may repeat the call after the end of the restore.
-            if history.downloaded.insert((order.attempt, order.target)) {
-                history.restores.insert(
-                    (order.attempt, order.target),
-                    StagedSnapshot { volume: order.volume.clone(), writes, set_aside: None },
-                );
+            let key = ((order.attempt, order.target), order.volume.clone());
+            if history.downloaded.insert(key.clone()) {
+                history.restores.insert(key, StagedSnapshot { writes, set_aside: None });
             }
             Ok(())
         })
@@ -318,15 +424,8 @@ impl VolumeRestorer for SimulatedVolumes {
             if !self.history().delivered.contains(&(order.attempt, order.target)) {
                 return Err(CopyError::Interrupted("the target has no session".to_owned()));
             }
-            if let Some(staged) = self
-                .history()
-                .restores
-                .get_mut(&(order.attempt, order.target))
-                .filter(|staged| staged.set_aside.is_none())
-            {
-                staged.set_aside = Some(self.read(&order.volume, order.target).unwrap_or_default());
-                self.engines[&order.target].executor().install_volume(&order.volume, staged.writes);
-            }
+
+            self.exchange_files(order);
             transfer().await
         })
     }

@@ -1,6 +1,6 @@
 //! Decides whether a healed cluster has reached its desired state.
 
-use super::{NODES, World, members, steady_services};
+use super::{NODES, World, compose_project, members, steady_services};
 use crate::{
     client::{KEY_PREFIX, KEYS},
     topology::node_id,
@@ -23,6 +23,7 @@ impl World {
             .or_else(|| self.nodes_differ())
             .or_else(|| self.services_differ())
             .or_else(|| steady_services::describe_difference(self))
+            .or_else(|| compose_project::describe_difference(self))
             .or_else(|| members::describe_difference(self))
             .or_else(|| self.networks_differ())
     }

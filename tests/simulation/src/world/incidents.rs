@@ -30,7 +30,7 @@ const PLANNING_TIME: Duration = Duration::from_secs(3);
 /// After this time the nodes have seen a part of their manager's history that its copy lacks.
 const DIVERGENCE_TIME: Duration = Duration::from_secs(6);
 
-type Incident = fn(&mut World) -> Result<(), String>;
+pub(super) type Incident = fn(&mut World) -> Result<(), String>;
 
 /// The number is odd, so that each incident also meets slow disks and networks.
 const INCIDENTS: [Incident; 9] = [
@@ -58,7 +58,7 @@ pub(super) fn check_with_all_features(world: &mut World, seed: u64) -> Result<()
     run_incident(world, INCIDENTS[seed as usize % (INCIDENTS.len() - 1)])
 }
 
-fn run_incident(world: &mut World, incident: Incident) -> Result<(), String> {
+pub(super) fn run_incident(world: &mut World, incident: Incident) -> Result<(), String> {
     world.is_fault_free = false;
     // The quorum must survive the loss of any host.
     set_manager_count(world, 3)?;
@@ -245,7 +245,7 @@ fn count_restarts(world: &World, container: Container) -> u64 {
 }
 
 /// The processes that are down stay down until the faults end.
-fn postpone_restarts(world: &mut World) {
+pub(super) fn postpone_restarts(world: &mut World) {
     world.record_event("the restarts wait for the end of the incident".to_owned());
     for host in &mut world.hosts {
         host.agent_restart_at = host.agent_restart_at.map(|_| Duration::MAX);

@@ -1,10 +1,10 @@
 //! Chooses the phases of a world by its seed, and runs them.
 
 use super::{
-    CLIENTS, NODES, World, autoscale, backups,
+    CLIENTS, NODES, World, autoscale, backups, compose_project,
     copies::{self, CopyRole, HostCopy},
-    deployments, devices, distance, incidents, members, partitions, rebalance, schedules, sidecars,
-    steady_services, trouble, volumes, whole_stack,
+    deployments, devices, distance, incidents, lost_host, members, partitions, rebalance,
+    schedules, second_site, sidecars, steady_services, trouble, volumes, whole_stack,
 };
 use crate::{
     bug::Bug,
@@ -117,7 +117,12 @@ fn run_phases(world: &mut World, seed: u64) -> Result<(), String> {
         })?;
         whole_stack::check_backups_of_deployer(world)?;
         trouble::check_incident(world)?;
-        incidents::check_with_all_features(world, seed)?;
+        // A world has only one ending, because each takes a tenth of its time.
+        match world.rng.below(3) {
+            0 => incidents::check_with_all_features(world, seed)?,
+            1 => incidents::run_incident(world, lost_host::check_loss_and_return)?,
+            _ => second_site::check_restore(world)?,
+        }
         return check_histories(world);
     }
     world.inject_faults()?;
@@ -158,6 +163,9 @@ fn bootstrap(world: &mut World, seed: u64) -> Result<(), String> {
     world.start_clients()?;
     if has_all_features || seed % STEADY_SERVICES_EVERY == 1 {
         steady_services::create(world)?;
+    }
+    if has_all_features {
+        compose_project::create(world)?;
     }
     Ok(())
 }

@@ -81,7 +81,7 @@ fn build_spec(name: &str, labels: &Value) -> Value {
 }
 
 /// The version gate refuses the labels while a manager is silent, so a refusal is not final.
-async fn create_service(connector: Connector, spec: Value) {
+pub(super) async fn create_service(connector: Connector, spec: Value) {
     for to in (0..NODES).cycle().map(addr) {
         match call(&connector, &to, "POST", "/services/create", Some(spec.clone())).await {
             Some((201, _)) => return,

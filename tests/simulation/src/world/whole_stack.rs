@@ -3,13 +3,14 @@
 //!
 //! The volumes follow the rules in `data.rs`, the singleton never runs twice, and the stack stays
 //! within its quota. After the faults, everything that has begun must end. A new feature gets a row
-//! in [`send_command`], and its rule in [`run_containers`].
+//! in [`send_command`], and its rule in [`run_containers`] or [`check_state`].
 //!
-//! `members/` adds a replicated database to the stack. The copy of a worker and the services of
-//! `steady_services.rs` run beside it. The world ends with one of the incidents of `incidents.rs`.
+//! `members/` adds a replicated database to the stack. The copy of a worker, the services of
+//! `steady_services.rs` and the project of `compose_project.rs` run beside it. The world ends with
+//! one of the incidents of `incidents.rs`, with `lost_host.rs` or with `second_site.rs`.
 
 use super::{
-    HEAL_TIMEOUT, NODES, World, deployer_backups,
+    HEAL_TIMEOUT, NODES, World, compose_project, deployer_backups,
     members::{self, MEMBER_COUNT, MEMBER_NETWORK, MEMBER_SIDECAR, MEMBER_VOLUME, MEMBERS},
 };
 use crate::{
@@ -145,7 +146,10 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
         &DataWorld { newest: &world.newest, volumes: &world.volumes },
         &mut world.placements,
     )?;
-    world.volumes.bucket.check(&world.newest)?;
+    if world.second_site.is_none() {
+        world.volumes.bucket.check(&world.newest)?;
+    }
+    compose_project::run_containers(&world.volumes, world.now)?;
     deployer_backups::run_containers(&world.newest, &world.volumes)?;
     // A volume is rarely without a container, so only frequent prunes find a gap.
     let index = world.rng.below(NODES);
@@ -162,6 +166,15 @@ pub(super) fn run_containers(world: &mut World) -> Result<(), String> {
             }
         }
     }
+    Ok(())
+}
+
+/// Checks the rules of the stack that depend on a committed state alone.
+pub(super) fn check_state(state: &State) -> Result<(), String> {
+    if state.service_named(JOB).is_none() {
+        return Ok(());
+    }
+
     // The task of a node that is down stays desired until its successor has a node.
     let started = tasks_of(state, SINGLETON).filter(|task| {
         task.desired_state == TaskState::Running

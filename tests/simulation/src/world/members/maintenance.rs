@@ -2,11 +2,10 @@
 
 use super::{MEMBER_VOLUME, MEMBERS, describe_difference, list_live_members};
 use crate::{
-    client,
-    topology::{NODES, addr, node_id},
-    world::{HEAL_TIMEOUT, World, deployments::find_leader},
+    topology::{NODES, node_id},
+    world::{HEAL_TIMEOUT, World, requests::post},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
 use swarm_planner::specs::is_up_to_date;
 use swarm_state::Task;
@@ -14,7 +13,6 @@ use swarm_types::{Availability, NodeId, REBOOT_LABEL, restart::RESTART_LABEL};
 
 /// Gives the planner time for a wrong stop, also on slow disks.
 const SICKNESS: Duration = Duration::from_secs(4);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 type Operation = fn(&mut World) -> Result<(), String>;
 
@@ -145,30 +143,4 @@ fn set_availability(
     }
 
     post(world, &path, &spec)
-}
-
-/// Repeats the request until it succeeds, because a backup or an election may be in its way.
-fn post(world: &mut World, path: &str, body: &Value) -> Result<(), String> {
-    let end = world.now + HEAL_TIMEOUT;
-    loop {
-        let connector = client::connector(&world.net, "operator");
-        let to = addr(find_leader(world).unwrap_or_default());
-        let (own_path, body) = (path.to_owned(), Some(body.clone()));
-        let (response_tx, response_rx) = tokio::sync::watch::channel(None);
-        world.clients.spawn(async move {
-            let response = client::call(&connector, &to, "POST", &own_path, body).await;
-            response_tx.send_replace(Some(response));
-        });
-        world.until(HEAL_TIMEOUT, "a request hangs", |_| response_rx.borrow().is_some())?;
-
-        match response_rx.borrow().clone().flatten() {
-            Some((200..300, _)) => return Ok(()),
-            // An earlier request was stored, and its response was lost.
-            Some((_, refusal)) if refusal.to_string().contains("out of sequence") => return Ok(()),
-            refusal if world.now >= end => return Err(format!("{path} fails: {refusal:?}")),
-            refusal => tracing::debug!(path, ?refusal, "the operator repeats a request"),
-        }
-        let retry_at = world.now + RETRY_DELAY;
-        world.until(HEAL_TIMEOUT, "the time does not pass", |world| world.now >= retry_at)?;
-    }
 }

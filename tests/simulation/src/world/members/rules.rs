@@ -65,7 +65,13 @@ impl MemberTrace {
         if task.attachments == former || is_held_on_lost_node {
             return Ok(());
         }
-        Err(format!("slot {} has lost its address {former:?}: {task:?}", task.slot))
+
+        let oldest = self.recent.front().into_iter().flat_map(|state| tasks_of(state, MEMBERS));
+        let earlier = Vec::from_iter(oldest.filter(|other| other.slot == task.slot));
+        Err(format!(
+            "slot {} has lost its address {former:?}: {task:?}, after {earlier:?}",
+            task.slot
+        ))
     }
 
     fn check_stop(&self, now: &State, task: &Task) -> Result<(), String> {
