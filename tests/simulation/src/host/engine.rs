@@ -16,7 +16,7 @@ use swarm_agent::executor::{
     fake::{FakeEngine, Hooks, Operation},
 };
 use swarm_agent::network::NetworkConfig;
-use swarm_types::{MountType, NetworkId, PortProtocol, TaskId};
+use swarm_types::{ContainerSpec, MountType, NetworkId, PortProtocol, TaskId};
 use tokio::sync::watch;
 
 /// The running task that holds each address, across all hosts.
@@ -237,7 +237,7 @@ impl Hooks for EngineMonitor {
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {
         match operation {
             Operation::Create(config) => {
-                if config.spec.healthcheck.is_some() {
+                if runs_health_check(&config.spec) {
                     self.checked.insert(task);
                 }
                 self.registry_users.extend(
@@ -341,5 +341,30 @@ impl EngineMonitor {
                 .retain(|_, holder| *holder != task);
         }
         was_running
+    }
+}
+
+/// The agent gives each job the test `NONE`, which disables the check of its image.
+fn runs_health_check(spec: &ContainerSpec) -> bool {
+    spec.healthcheck.as_ref().is_some_and(|check| check.test != ["NONE"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::runs_health_check;
+    use swarm_types::{ContainerSpec, HealthConfig};
+
+    fn spec_with_test(words: &[&str]) -> ContainerSpec {
+        let test = words.iter().copied().map(str::to_owned).collect();
+        let healthcheck = Some(HealthConfig { test, ..HealthConfig::default() });
+        ContainerSpec { healthcheck, ..ContainerSpec::default() }
+    }
+
+    /// The database takes each container with a check for a member, and would promote a job.
+    #[test]
+    fn a_disabled_health_check_does_not_run() {
+        assert!(runs_health_check(&spec_with_test(&["CMD", "is-current"])));
+        assert!(!runs_health_check(&spec_with_test(&["NONE"])));
+        assert!(!runs_health_check(&ContainerSpec::default()));
     }
 }
