@@ -5,7 +5,7 @@
 //! writes. `data.rs` checks that nothing changes that copy until the operator has settled it.
 
 use super::{
-    HEAL_TIMEOUT, World,
+    HEAL_TIMEOUT, NODES, World,
     compose_project::{self, SERVICES},
     deployments::find_leader,
     incidents::postpone_restarts,
@@ -64,12 +64,19 @@ fn forget_some_data(world: &mut World, node: NodeId) -> Result<(), String> {
         forget(world, SERVICES[1], node)?;
     }
 
-    let member_copy =
-        world.newest.volumes().named(MEMBER_VOLUME).and_then(|volume| volume.state_on(node));
-    if member_copy == Some(CopyState::InUse) && world.rng.percent(50) {
+    if can_replace_member(&world.newest, node) && world.rng.percent(50) {
         forget(world, MEMBER_VOLUME, node)?;
     }
     Ok(())
+}
+
+/// A new member avoids the outdated copies that moves have left. If each host has a copy, it waits
+/// for `swarm volume rm`, and the world would never converge.
+fn can_replace_member(state: &State, node: NodeId) -> bool {
+    let Some(volume) = state.volumes().named(MEMBER_VOLUME) else { return false };
+
+    let has_free_host = (0..NODES).map(node_id).any(|id| !volume.copies.contains_key(&id));
+    volume.state_on(node) == Some(CopyState::InUse) && has_free_host
 }
 
 fn forget(world: &mut World, name: &str, node: NodeId) -> Result<(), String> {
