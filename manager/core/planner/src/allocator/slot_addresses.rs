@@ -159,8 +159,14 @@ fn judge_claim(
     let state = pass.state;
     let if_fixed = |outcome: ClaimState| (origin == AddressOrigin::Label).then_some(outcome);
 
-    let is_given_away = pass.allocations.addresses.contains(&located)
-        && pass.allocations.promised.get(&located) != Some(&task.id);
+    // One pass may start a prepared task with the address, and then replace it as outdated.
+    let recipient = pass.allocations.promised.get(&located);
+    if of_slot.iter().any(|draft| Some(&draft.id) == recipient && !is_desired(draft)) {
+        return Some(ClaimState::Awaited);
+    }
+
+    let is_given_away =
+        pass.allocations.addresses.contains(&located) && recipient != Some(&task.id);
     if is_given_away {
         return if_fixed(ClaimState::Blocked);
     }

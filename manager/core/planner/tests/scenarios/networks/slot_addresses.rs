@@ -120,6 +120,21 @@ fn a_prepared_successor_starts_only_after_the_end_of_its_predecessor() {
 }
 
 #[test]
+fn a_slot_keeps_its_addresses_if_its_task_fails_beside_an_outdated_successor() {
+    let (mut world, _) = database();
+    let first = addresses(&mut world, "db.1");
+    let old = world.newest("db.1");
+    world.image("db", "image:2");
+    world.step();
+    world.report("db.1", TaskState::Ready);
+
+    world.image("db", "image:3");
+    world.report_task(&old, TaskState::Failed);
+
+    assert_eq!(addresses(&mut world, "db.1"), first);
+}
+
+#[test]
 fn slots_that_were_scaled_away_cost_no_other_slot_its_address() {
     let (world, blue) = world_with("10.0.0.0/16");
     let mut world = world.service_with("idle", 0, sticky_on(blue)).settled();
