@@ -1,6 +1,9 @@
 #!/bin/sh
 # Takes a swarm of an earlier release through `swarm host upgrade` under traffic, partly back and forth again, and then restores its
-# backup. Three managers and a worker run under a real systemd. usage: host_upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
+# backups. Three managers and a worker run under a real systemd. usage: host_upgrade.sh OLD_PROGRAMS NEW_PROGRAMS
+#
+# The swarm has a route with a waiting canary, a database with a writer, a scheduled job, the stack `blog` of a deployer, the Compose
+# project `notes`, and a backup in each minute. All steps before the first upgrade use only what the earlier release can do.
 #
 # upgrade.sh builds both directories. Needs debootstrap, systemd-container, dpkg-dev and jq.
 set -eu
@@ -12,10 +15,14 @@ old_programs=$(realpath "$1")
 new_programs=$(realpath "$2")
 postgres=swarm-example/postgres:1
 expect_seconds=300
+# The project has one file in each kind of storage. Each entry is the port of a service and a folder that it serves.
+project_volumes='8081/named 8081/bind 8081/anonymous 8082/declared'
+project_containers='8081/container 8082/container'
 
 fetch() { laptop curl --fail --silent --show-error --max-time 20 "$@"; }
 fetch_route() { fetch --cacert "$work/routes.pem" --resolve "shop.example.com:443:192.0.2.$1" https://shop.example.com; }
-fetch_from_all() { for each in $numbers; do fetch_route "$each" && fetch "http://192.0.2.$each:8080" || return; done; }
+fetch_from() { fetch_route "$1" && fetch "http://192.0.2.$1:8080" && fetch "http://192.0.2.$1:8081"; }
+fetch_from_all() { for each in $numbers; do fetch_from "$each" || return; done; }
 serves() { fetch_route 1 | grep -x "$1"; }
 query() { on 4 "docker exec \$(docker ps --quiet --filter name=db.1[.]) psql -qAtc '$1'"; }
 read_writer_log() { on 1 'docker logs $(docker ps --quiet --filter name=writer.1)'; }
@@ -26,10 +33,15 @@ update_state_is() { [ "$(swarm service inspect --format '{{.UpdateStatus.State}}
 as_user() { user=$1 && shift && laptop docker --context "$user" "$@"; }
 call_api() { path=$1 && shift && fetch --unix-socket "/proc/$(init_of 1)/root/run/swarm/swarm.sock" "$@" "http://localhost/$path"; }
 has_managers() { [ "$(on 3 'swarm node ls' | grep -c 'Reachable\|Leader')" = "$1" ]; }
-list_services() { swarm service ls --format '{{.ID}} {{.Name}} {{.Image}}'; }
-list_tasks() { swarm service ps --format '{{.ID}} {{.Node}} {{.DesiredState}}' web db writer blog_app | sort; }
+list_services() { on "$1" "swarm service ls --format '{{.ID}} {{.Name}} {{.Image}}'"; }
+list_tasks() { swarm service ps --format '{{.ID}} {{.Node}} {{.DesiredState}}' web db writer blog_app notes_app notes_cache | sort; }
+list_backups() { swarm backup ls --format '{{.Name}} {{.Status}}'; }
+last_backup_time() { swarm backup ls --format '{{.Time}}' "$1" | sed -n 1p; }
+has_backup_since() { time=$(last_backup_time "$2") && [ "$time" ] && [ "$(date --date "$time" +%s)" -gt "$1" ]; }
+deploy_blog() { swarm --context ci stack deploy --quiet --compose-file "$work/blog.yml" blog; }
+deploy_project() { on 2 'cd /srv/notes && swarm stack deploy --quiet --compose notes'; }
 list_containers() {
-	on_all 'docker ps --all --quiet --filter "name=(web|db|writer|blog_app)[.]" |
+	on_all 'docker ps --all --quiet --filter "name=(web|db|writer|blog_app|notes_app|notes_cache)[.]" |
 		xargs -r docker inspect --format "{{.Name}} {{.State.Status}} {{.State.StartedAt}}"' | sort
 }
 
@@ -45,6 +57,7 @@ create_swarm() {
 		on 1 "mkdir -p /www && echo $version >/www/index.html && tar -cC / busybox www |
 			docker import --change 'CMD [\"/busybox\", \"httpd\", \"-f\", \"-h\", \"/www\"]' - web:$version"
 	done
+	on 1 'tar -cC / busybox www | docker import --change "VOLUME /www/declared" - cache:1'
 	for number in 1 4; do on "$number" 'docker load --quiet' <"$roots/../examples/postgres.tar"; done
 }
 
@@ -68,19 +81,79 @@ create_users() {
 	swarm user create board --role viewer --cluster --output "$work/board.tar"
 	for name in ci board; do laptop docker context import $name "$work/$name.tar"; done
 	swarm stack grant blog --image web
-	echo '{version: "3.8", services: {app: {image: "web:1", init: true}}}' >"$work/blog.yml"
-	swarm --context ci stack deploy --quiet --compose-file "$work/blog.yml" blog
+	echo '{version: "3.8", services: {app: {image: "web:1", init: true, volumes: ["posts:/posts"]}}, volumes: {posts: {}}}' >"$work/blog.yml"
+	deploy_blog
+	swarm --context ci service exec blog_app /busybox touch /posts/first
+}
+
+deploy_first_project() {
+	on 2 'mkdir -p /srv/notes/files && echo bind >/srv/notes/files/note && cat >/srv/notes/compose.yaml' <<-'END'
+		services:
+		  app:
+		    image: web:1
+		    init: true
+		    ports: ["8081:80"]
+		    environment: {EDITION: first}
+		    volumes: ["data:/www/named", "./files:/www/bind", "/www/anonymous"]
+		    # Release 0.2.0 saves a bind only with this label.
+		    deploy: {labels: {swarm.backup.include: /www/bind}}
+		  cache:
+		    image: cache:1
+		    command: /busybox httpd -f -h /www
+		    init: true
+		    ports: ["8082:80"]
+		    environment: {EDITION: first}
+		volumes:
+		  data:
+	END
+	deploy_project
+
+	write_notes notes_app named anonymous container
+	write_notes notes_cache declared container
+}
+
+# usage: write_notes SERVICE FOLDER...
+write_notes() {
+	service=$1
+	shift
+	for folder; do swarm service exec "$service" /busybox sh -c "/busybox mkdir -p /www/$folder && echo $folder >/www/$folder/note"; done
+}
+
+# usage: has_notes PORT/FOLDER...
+has_notes() {
+	for entry; do [ "$(fetch "http://192.0.2.4:$entry/note")" = "${entry#*/}" ] || { echo "$entry lacks its note" && return 1; }; done
+}
+
+# usage: enable_backups [FLAG]...
+enable_backups() { swarm backup enable file:///mnt/shared/backups --key-file "$work/shared/backup.key" --keep last=100 "$@"; }
+
+# Leaves a file with the state, and a copy of the target that only the old release has written.
+save_backups() {
+	services=$(list_services 1)
+	read_writer_log | sort >"$work/saved_rows"
+	enable_backups
+	swarm backup run --quiet || fail "the old release takes no backup"
+	saved_at=$(last_backup_time notes_data)
+	cp -a "$work/shared/backups" "$work/shared/old-backups"
+	on 1 'echo "a passphrase for the test" >/passphrase && swarm backup --passphrase-file /passphrase /backup'
+
+	enable_backups --schedule '* * * * *'
 }
 
 check_application() {
+	started_at=$(date +%s)
 	expect "all hosts serve the route and the port" fetch_from_all
 	expect "the old tasks get requests" serves 1
 	expect "the canary gets requests" serves 2
 	update_state_is updating || fail "the canary does not wait"
 	expect "the writer commits" exceeds "$(count_commits)" count_commits
 	expect "the schedule runs" exceeds "$(last_run)" last_run
+	expect "the project has all its files" has_notes $project_volumes $project_containers
+	for name in state rows blog_posts notes_data /srv/notes/files; do
+		expect "the schedule saves $name" has_backup_since "$started_at" $name
+	done
 	same "the deployer sees only its stack" "$(as_user ci service ls --format '{{.Name}}')" blog_app
-	same "the viewer sees all services" "$(as_user board service ls --quiet | wc -l)" 5
+	same "the viewer sees all services" "$(as_user board service ls --quiet | wc -l)" 7
 	! as_user board service rm web 2>/dev/null || fail "a viewer has removed a service"
 }
 
@@ -95,7 +168,7 @@ send_requests() {
 under_traffic() {
 	tasks=$(list_tasks)
 	containers=$(list_containers)
-	same "eight containers run" "$(echo "$containers" | grep -c ' running ')" 8
+	same "ten containers run" "$(echo "$containers" | grep -c ' running ')" 10
 	touch "$work/sending"
 	send_requests &
 	client=$!
@@ -136,40 +209,92 @@ mix_releases() {
 	upgrade_hosts
 }
 
-check_changes_after_upgrade() {
+# The new release adds its labels to the project, and takes over the anonymous volumes.
+deploy_unchanged_stacks() {
+	deploy_project
+	deploy_blog
+	swarm backup run --quiet || fail "the backup of the upgraded swarm is incomplete: $(list_backups)"
+	swarm --context ci backup run --quiet --stack blog || fail "the deployer cannot save its stack"
+}
+
+check_crash_of_old_container() {
+	pid=$(on 2 'docker inspect --format "{{.State.Pid}}" $(docker ps --quiet --filter name=notes_app)')
+	on 2 "kill -KILL $pid"
+	expect "the container of the project crashes" on 2 "[ ! -e /proc/$pid ]"
+	expect "the container of the old release returns with its files" has_notes 8081/container
+}
+
+check_changed_stacks() {
+	on 2 'sed -i s/first/second/ /srv/notes/compose.yaml'
+	deploy_project
+	for service in notes_app notes_cache; do
+		expect "$service has a new container" swarm service exec $service /busybox sh -c '[ $EDITION = second ]'
+	done
+	expect "the changed project keeps its volumes and its bind" has_notes $project_volumes
+
+	sed -i s/web:1/web:2/ "$work/blog.yml"
+	deploy_blog
+	expect "the changed stack of the deployer keeps its volume" swarm --context ci service exec blog_app /busybox ls /posts/first
+}
+
+check_changed_services() {
 	swarm service promote web >/dev/null
 	expect "the canary is promoted" update_state_is completed
-	sed -i s/web:1/web:2/ "$work/blog.yml"
-	swarm --context ci stack deploy --quiet --compose-file "$work/blog.yml" blog
-	read_writer_log | sort >"$work/committed"
+
+	read_writer_log | sort >"$work/committed_rows"
 	swarm service rm writer
 	swarm service update --quiet --force --constraint-rm node.hostname==h4 db
-	expect "the next task of the database returns to its volume" query 'select 1'
-	check_rows
-	swarm backup enable file:///var/backups/volumes --key-file "$work/backup.key"
-	swarm backup run --quiet rows || fail "the upgraded hosts do not save a volume"
+	check_rows "$work/committed_rows"
 }
 
+# usage: check_rows FILE. A query fails while the database starts, and while a backup pauses it.
 check_rows() {
-	same "all $(wc -l <"$work/committed") committed rows exist" "$(query 'select id from entries' | sort | comm -13 - "$work/committed")" ''
+	expect "the database responds" query 'select id from entries'
+	same "all $(wc -l <"$1") committed rows exist" "$(echo "$output" | sort | comm -13 - "$1")" ''
 }
 
-save_backup() {
-	services=$(list_services)
-	on 1 'echo "a passphrase for the test" >/passphrase && swarm backup --passphrase-file /passphrase /backup'
+check_volume_restore() {
+	swarm backup verify --quiet || fail "the snapshots of the two releases are not intact"
+
+	on 2 'echo overwritten >/var/lib/docker/volumes/notes_data/_data/note'
+	swarm volume restore --at "$saved_at" notes_data
+	expect "a volume returns to its snapshot of the old release" has_notes $project_volumes
 }
 
-check_restore() {
+# The worker survives with the database.
+check_file_restore() {
 	lost_nodes=$(swarm node ls --quiet --filter role=manager | xargs)
 	for number in 3 2 1; do on "$number" 'swarm leave --force'; done
 	on 1 'swarm restore --passphrase-file /passphrase --advertise-addr 192.0.2.1 /backup'
 	on 1 "swarm node rm --force $lost_nodes"
-	same "the backup of the old release has all services" "$(list_services)" "$services"
+
+	same "the file of the old release has all services" "$(list_services 1)" "$services"
 	expect "the restored route serves the old version under its certificate" serves 1
 	expect "the restored writer commits" exceeds 0 count_commits
-	check_rows
+	check_rows "$work/committed_rows"
 	swarm user resume ci board
 	same "the restored deployer keeps its credential" "$(as_user ci service ls --format '{{.Name}}')" blog_app
+}
+
+# No host survives. h4 becomes the manager, and h1 the worker that the stack of a deployer needs.
+check_disaster_restore() {
+	for number in 1 4; do wipe_host "$number"; done
+	on 4 'swarm restore file:///mnt/shared/old-backups --key-file /mnt/shared/backup.key --advertise-addr 192.0.2.4 --hosts-gone'
+	on 4 'swarm node rm --force $(swarm node ls --quiet --filter role=worker)'
+	on 1 "swarm join --token $(on 4 'swarm join-token --quiet worker') 192.0.2.4:2377"
+
+	same "the target of the old release has all services" "$(list_services 4)" "$services"
+	check_rows "$work/saved_rows"
+	# Release 0.2.0 has saved no anonymous volume.
+	expect "the project has its volume and its bind on another host" has_notes 8081/named 8081/bind
+	expect "the stack of the deployer has its volume" on 4 'swarm service exec blog_app /busybox ls /posts/first'
+	expect "the route serves under its certificate" fetch_route 4
+}
+
+wipe_host() {
+	on "$1" 'swarm leave --force && rm -rf /srv/notes'
+	expect "h$1 has no data and no image" on "$1" 'docker system prune --all --volumes --force
+		[ ! "$(docker ps --all --quiet; docker volume ls --quiet; docker images --quiet)" ]'
 }
 
 programs=$old_programs
@@ -177,9 +302,17 @@ boot_hosts docker docker docker docker
 create_swarm
 start_services
 create_users
+deploy_first_project
+save_backups
 check_application
-save_backup
+
 under_traffic upgrade_hosts
 under_traffic mix_releases
-check_changes_after_upgrade
-check_restore
+under_traffic deploy_unchanged_stacks
+check_crash_of_old_container
+check_changed_stacks
+check_changed_services
+
+check_volume_restore
+check_file_restore
+check_disaster_restore

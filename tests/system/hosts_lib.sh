@@ -1,6 +1,7 @@
 # Boots several Debian hosts with a real systemd, sshd and the sudo user ops. Sourced under scripts/isolated.sh, in the root of the repository.
 #
 # Host N is hN at 192.0.2.N. The hosts reach only each other and the namespace "laptop". Their apt installs from a directory.
+# All hosts share /mnt/shared, like a network file system.
 . tests/system/systemd_lib.sh
 
 roots=$(realpath -m "${CARGO_TARGET_DIR:-target}")/roots
@@ -57,7 +58,7 @@ boot_hosts() {
 		number=$((number + 1))
 		numbers="$numbers $number"
 		dir=$work/h$number
-		mkdir -p "$dir/root" "$dir/upper" "$dir/overlay" "$dir/docker"
+		mkdir -p "$dir/root" "$dir/upper" "$dir/overlay" "$dir/docker" "$work/shared"
 		mount -t overlay -o "lowerdir=$roots/hosts-$system,upperdir=$dir/upper,workdir=$dir/overlay" root "$dir/root"
 		install -D -m 644 "$work/key.pub" "$dir/root/home/ops/.ssh/authorized_keys"
 		cp "$(command -v busybox)" "$dir/root/busybox"
@@ -83,8 +84,8 @@ run_host() {
 		SYSTEMD_NSPAWN_API_VFS_WRITABLE=1 unshare --mount sh -c "$with_cgroup2 && mkdir -p /sys/fs/cgroup/$group/\$\$ &&
 			echo 0 >/sys/fs/cgroup/$group/\$\$/cgroup.procs && echo \$\$ >'$work/h$1/pid' && mkdir -p /run/systemd &&
 			mount -t tmpfs nspawn /run/systemd && exec systemd-nspawn --boot --machine h$1 --directory '$work/h$1/root' \
-			--bind '$work/h$1/docker:/var/lib/docker' --network-namespace-path /run/netns/h$1 --capability=all \
-			--system-call-filter='bpf @keyring' --register=no --keep-unit" || status=$?
+			--bind '$work/h$1/docker:/var/lib/docker' --bind '$work/shared:/mnt/shared' --network-namespace-path /run/netns/h$1 \
+			--capability=all --system-call-filter='bpf @keyring' --register=no --keep-unit" || status=$?
 		ip -n laptop link delete "h$1"
 		ip netns delete "h$1"
 	done
