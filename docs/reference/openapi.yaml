@@ -2618,7 +2618,7 @@ paths:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/AdoptedVolume'
+                $ref: '#/components/schemas/VolumeWarnings'
           description: Success.
         default:
           $ref: '#/components/responses/Error'
@@ -2696,7 +2696,7 @@ paths:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/AdoptedVolume'
+                $ref: '#/components/schemas/VolumeWarnings'
           description: The slots of that copy start on an empty volume.
         default:
           $ref: '#/components/responses/Error'
@@ -2856,16 +2856,6 @@ components:
             type: object
       description: The request has failed.
   schemas:
-    AdoptedVolume:
-      properties:
-        Warnings:
-          description: Names the replaced copies that may have writes which the adopted one lacks.
-          items:
-            type: string
-          type: array
-      required:
-      - Warnings
-      type: object
     Alert:
       description: A problem that has lasted.
       properties:
@@ -6929,6 +6919,12 @@ components:
           type: string
         Name:
           type: string
+        ProtectedBinds:
+          description: The paths of the binds that were granted since release 0.3. A node mounts one for a restricted task only if root alone can replace its components.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
         Quota:
           additionalProperties: false
           description: The limits. A resource without an entry is unlimited.
@@ -8057,6 +8053,16 @@ components:
       - Slot
       - Node
       - Sticky
+      type: object
+    VolumeWarnings:
+      properties:
+        Warnings:
+          description: Names the copies that may have writes which the current data lacks.
+          items:
+            type: string
+          type: array
+      required:
+      - Warnings
       type: object
     WatchMessage:
       description: Sent at once for a new query, at most once a second for changes, and at least every five seconds.
