@@ -22,7 +22,7 @@ run_documented firewall.md 'nft '
 is_published 8081 2>/dev/null && fail "a table of the operator does not close the port"
 inside nft delete table ip mine
 expect "the port opens again" is_published 8081
-run_documented firewall.md 'iptables '
+run_documented firewall.md 'iptables -I DOCKER-USER'
 is_published 8081 2>/dev/null && fail "DOCKER-USER does not close the port"
 
 inside sh -c 'iptables -P FORWARD DROP && iptables -F'
