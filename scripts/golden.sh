@@ -3,7 +3,7 @@
 # It also lists the formats of the release in tests/golden/formats.txt.
 # usage: golden.sh VERSION
 #
-# Run it once per release, after `make build`. It needs jq. SWARM_BIN_DIR selects another build directory.
+# Run it once per release, after `make build`. It needs jq and openssl. SWARM_BIN_DIR selects another build directory.
 set -eu
 cd "$(dirname "$0")/.."
 destination=tests/golden/${1:?usage: golden.sh VERSION}
@@ -17,6 +17,8 @@ bin=$(realpath "${SWARM_BIN_DIR:-${CARGO_TARGET_DIR:-target}/debug}")
 export SWARM_BIN_DIR="$bin"
 scratch=$(mktemp -d)
 hosts=
+# `testbed run` then finds only these hosts.
+export SWARM_BED_LABEL=golden
 # `testbed down` would remove other testbeds too.
 trap '[ ! "$hosts" ] || sh tests/testkit/src/scripts/sweep.sh "$hosts"; rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM
@@ -28,6 +30,7 @@ mkdir -p "$out/api"
 address() { awk -v host="$1" '$1 == host { print $2 }' "$scratch/hosts"; }
 swarm() { DOCKER_HOST=unix://$hosts/h1/run/swarm.sock "$bin/swarm" "$@"; }
 on_worker() { DOCKER_HOST=unix://$hosts/h2/run/swarm.sock "$@"; }
+on_host() { "$bin/testbed" run "$@"; }
 get() { curl --silent --fail --noproxy '*' --unix-socket "$hosts/h1/swarm/manager.sock" "http://manager/$1" | jq --sort-keys .; }
 list_extensions() {
 	for path in users stacks/shop stacks/shop/history stacks/shop/deployment stacks/shop/source secret-versions config-versions \
@@ -54,6 +57,32 @@ wait_until() {
 	echo "golden: timed out waiting for $*" >&2
 	get tasks | jq --compact-output '.[].Status' >&2
 	exit 1
+}
+
+base64url() { basenc --base64url --wrap 0 | tr -d =; }
+
+# Serves the document and the key of a provider of OpenID Connect on the manager's host. Sets $issuer.
+start_issuer() {
+	issuer=https://$(address h1):8443
+	site=$scratch/issuer
+	mkdir -p "$site/.well-known"
+	openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=issuer -addext "subjectAltName=IP:$(address h1)" \
+		-addext basicConstraints=CA:FALSE -out "$site/cert.pem" -keyout "$site/key.pem" 2>/dev/null
+
+	modulus=$(openssl rsa -in "$site/key.pem" -noout -modulus | cut -d = -f 2 | basenc --base16 --decode | base64url)
+	jq -n --arg modulus "$modulus" '{keys: [{kty: "RSA", kid: "1", n: $modulus, e: "AQAB"}]}' >"$site/keys"
+	jq -n --arg issuer "$issuer" '{issuer: $issuer, jwks_uri: "\($issuer)/keys"}' >"$site/.well-known/openid-configuration"
+
+	on_host h1 env --chdir "$site" openssl s_server -quiet -WWW -accept 8443 -cert cert.pem -key key.pem </dev/null >/dev/null 2>&1 &
+}
+
+# usage: sign_token AUDIENCE. Prints the token of a CI job.
+sign_token() {
+	header=$(printf '{"alg":"RS256","kid":"1"}' | base64url)
+	claims=$(jq -cjn --arg iss "$issuer" --arg aud "$1" \
+		'(now | floor) as $now | {iss: $iss, aud: $aud, sub: "job", jti: "1", iat: $now, exp: ($now + 900), repository: "acme/shop"}' | base64url)
+	signature=$(printf %s "$header.$claims" | openssl dgst -sha256 -sign "$site/key.pem" | base64url)
+	echo "$header.$claims.$signature"
 }
 
 swarm init --advertise-addr "$(address h1)" --task-history-limit 3 --default-addr-pool 10.90.0.0/16 >/dev/null
@@ -133,6 +162,28 @@ swarm volume adopt archive h2
 swarm volume move archive h1
 on_worker docker tag swarm-test/sleep:latest golden:1
 
+cat >"$scratch/photos.yml" <<'END'
+services:
+  db:
+    image: swarm-test/sleep:latest
+    restart: always
+    stop_grace_period: 1s
+    volumes: [albums:/albums, /cache]
+volumes:
+  albums:
+END
+swarm stack deploy --quiet --compose --resolve-image never --compose-file "$scratch/photos.yml" photos
+wait_until has_tasks 8 running
+
+# The login of a CI job leaves a provider, a user and a spent token.
+start_issuer
+wait_until swarm sso add forge "$issuer" --ca-file "$scratch/issuer/cert.pem"
+swarm sso allow forge --claim repository=acme/shop --role deployer --stack shop
+swarm sso ca >"$scratch/ca.pem"
+api=https://$(address h1):2376
+token=$(sign_token "$api")
+on_host h1 env "DOCKER_CONFIG=$scratch/client" "SWARM_ID_TOKEN=$token" "$bin/swarm" login --ca-file "$scratch/ca.pem" "$api"
+
 # A worker stores the task defaults only if they are set.
 get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {"max-size": "1m"}}' |
 	curl -fsS --unix-socket "$hosts/h1/run/swarm.sock" -H 'Content-Type: application/json' -d @- \
@@ -172,7 +223,7 @@ create --name failing --restart-condition none --entrypoint false swarm-test/bus
 swarm service update --detach --no-resolve-image --env-add COLOR=blue web
 wait_until is_updated
 wait_until has_tasks 1 failed
-wait_until has_tasks 9 running
+wait_until has_tasks 10 running
 on_worker docker run --detach --name standalone --network front swarm-test/sleep:latest
 
 # The daemons still run, so the archives hold what a crash would leave. The pause lets the worker flush its records.
