@@ -7,11 +7,17 @@ use super::backups::{command_output::CommandOutput, processes::FREEZER};
 use crate::{chain, task_labels::LABEL_TASK_ID, usage::UsageReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
+use std::{
+    collections::BTreeMap,
+    io::Read,
+    path::{Path, PathBuf},
+    process::Command,
+};
 use swarm_engine::{
     ContainerListing, Engine, EngineError, Patience, Removal, models::VolumeCreateRequest,
 };
 use swarm_engine_settings::IdMapping;
+use swarm_files::beneath::{FileId, Inode, LinkPolicy};
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
     Labels, TaskId,
@@ -111,11 +117,12 @@ impl swarm_volumes::Engine for VolumeHost {
         let containers = self.list_containers(ContainerListing::All, &of_compose)?;
 
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let paths = RequestedPaths::new(request);
         let mut mounts = Vec::new();
         for container in &containers {
             let label = |name: &str| &container["Labels"][format!("com.docker.compose.{name}")];
             let is_of_project = *label("project") == request.project
-                || *label("project.working_dir") == request.folder;
+                || label("project.working_dir").as_str().is_some_and(|dir| paths.is_folder(dir));
             if !is_of_project {
                 continue;
             }
@@ -123,10 +130,9 @@ impl swarm_volumes::Engine for VolumeHost {
             let returns_with_engine = self.returns_with_engine(container)?;
             for mount in container["Mounts"].as_array().into_iter().flatten() {
                 let is_writable = mount["RW"] == true;
-                let source_key = if mount["Type"] == "volume" { "Name" } else { "Source" };
                 mounts.push(ComposeMount {
                     service: text(label("service")),
-                    source: text(&mount[source_key]),
+                    source: paths.name_source(mount),
                     target: text(&mount["Destination"]),
                     has_running_writer: is_running(container) && is_writable,
                     is_writable,
@@ -230,6 +236,59 @@ impl swarm_volumes::Engine for VolumeHost {
 
         Err(VolumeError::Refused("the agent cannot see the paths of an engine on TCP".to_owned()))
     }
+}
+
+/// Recognizes the paths of a survey under other names.
+///
+/// For example, Compose has run in the link `/srv/app`, and its container binds `/srv/app/data`.
+/// The request names the same folder as `/srv/releases/7/data`.
+struct RequestedPaths<'a> {
+    request: &'a SurveyRequest,
+    folder: Option<FileId>,
+    /// Empty if the client must not learn where a link leads.
+    sources: Vec<(FileId, &'a str)>,
+}
+
+impl<'a> RequestedPaths<'a> {
+    fn new(request: &'a SurveyRequest) -> Self {
+        let mut sources = Vec::new();
+        if request.follows_links {
+            for source in &request.sources {
+                sources.extend(find_file_id(source).map(|id| (id, source.as_str())));
+            }
+        }
+
+        Self { request, folder: find_file_id(&request.folder), sources }
+    }
+
+    fn is_folder(&self, path: &str) -> bool {
+        path == self.request.folder || (self.folder.is_some() && find_file_id(path) == self.folder)
+    }
+
+    /// Returns the name of a listed volume, or the path of a listed bind as the request spells it.
+    fn name_source(&self, mount: &Value) -> String {
+        let key = if mount["Type"] == "volume" { "Name" } else { "Source" };
+        let source = mount[key].as_str().unwrap_or_default();
+        if self.sources.is_empty() || self.request.sources.contains(source) {
+            return source.to_owned();
+        }
+
+        let own_id = find_file_id(source);
+        match self.sources.iter().find(|(id, _)| Some(*id) == own_id) {
+            Some(&(_, requested)) => requested.to_owned(),
+            None => source.to_owned(),
+        }
+    }
+}
+
+/// Returns `None` for the name of a volume, and for a path that the agent cannot reach.
+fn find_file_id(source: &str) -> Option<FileId> {
+    if !is_bind_path(source) {
+        return None;
+    }
+
+    let inode = Inode::resolve(Path::new(source), LinkPolicy::All).ok()?;
+    Some(FileId::of(&inode.metadata))
 }
 
 fn describe_user(container: &Value) -> Container {

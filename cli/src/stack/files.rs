@@ -15,7 +15,7 @@ use swarm_compose::{
     ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, ReadError, Source, Stack,
     decode_text, find_files, load_from,
 };
-use swarm_files::beneath::read_input;
+use swarm_files::beneath::{LinkPolicy, read_input, real_path};
 use swarm_types::access::StackStatus;
 use swarm_types::deploy::StackSource;
 use swarm_types::host_access::{HostOption, StackHostAccess};
@@ -125,7 +125,17 @@ impl FileFlags {
         let working_dir =
             if self.compose_file.is_empty() { Some(std::env::current_dir()?) } else { None };
 
-        load_from(working_dir.as_deref(), sources, &LoadOptions { profiles: &profiles, ..*options })
+        let has_absolute_file =
+            self.compose_file.first().is_some_and(|file| Path::new(file).is_absolute());
+        let entered_dir = match (sources.first(), process_variable("PWD")) {
+            (Some(first), Some(shell_dir)) if !has_absolute_file => {
+                find_entered_dir(&first.dir, Path::new(&shell_dir))
+            }
+            _ => None,
+        };
+
+        let options = LoadOptions { profiles: &profiles, ..*options };
+        load_from(working_dir.as_deref(), entered_dir.as_deref(), sources, &options)
             .map_err(|failure| fail_with_warnings(&failure.error, &failure.warnings))
     }
 
@@ -140,6 +150,20 @@ impl FileFlags {
             of_environment.split(',').filter(|profile| !profile.is_empty()).map(str::to_owned);
         self.profile.iter().cloned().chain(named).collect()
     }
+}
+
+/// Returns the path by which the shell has reached the folder of the project, from which Compose
+/// takes the name. The binds keep the real path, because the backups and the grants follow no link.
+fn find_entered_dir(project_dir: &Path, shell_dir: &Path) -> Option<PathBuf> {
+    if !shell_dir.is_absolute() {
+        return None;
+    }
+
+    let real_dir = real_path(project_dir, LinkPolicy::All).ok()?;
+    let entered_dir = shell_dir
+        .ancestors()
+        .find(|dir| real_path(dir, LinkPolicy::All).is_ok_and(|real| real == real_dir))?;
+    Some(entered_dir.to_owned())
 }
 
 /// Prints the paths, because an override for development or a file of a parent folder may surprise

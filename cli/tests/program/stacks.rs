@@ -334,6 +334,25 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
 }
 
 #[test]
+fn a_project_has_the_name_of_the_link_to_its_folder() {
+    let daemon = FakeDaemon::new(|_: &Request| None);
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let file = "services: {a: {image: x, hostname: 'of-${COMPOSE_PROJECT_NAME}'}}";
+    std::fs::create_dir_all(dir.path().join("r7/below")).expect("writing succeeds");
+    std::fs::write(dir.path().join("r7/compose.yaml"), file).expect("writing succeeds");
+    std::os::unix::fs::symlink("r7", dir.path().join("app")).expect("writing succeeds");
+
+    // A program that changes its folder may leave `PWD` as it was.
+    for (shell_dir, expected) in [("app/below", "of-app"), ("r7/below", "of-r7"), ("", "of-r7")] {
+        let mut command = daemon.command("stack config --compose");
+        command.current_dir(dir.path().join("r7/below")).env("PWD", dir.path().join(shell_dir));
+        let output = CliOutput::from_process(&command.output().expect("it starts"));
+
+        assert!(output.out.contains(expected), "{shell_dir}: {output:?}");
+    }
+}
+
+#[test]
 fn a_failed_search_for_a_build_deploys_nothing() {
     let daemon = FakeDaemon::new(|request: &Request| {
         if request.query.contains("nodes-only") {

@@ -62,13 +62,18 @@ pub fn load(
     sources: &[Source],
     load_options: &LoadOptions<'_>,
 ) -> std::result::Result<Project, LoadError> {
-    load_from(None, sources, load_options)
+    load_from(None, None, sources, load_options)
 }
 
 /// Like [`load`]. `working_dir` is the folder from which [`find_files`] has found the files. Its
 /// `.env` wins over that of the project.
+///
+/// `entered_dir` is the path by which the shell has reached the folder of the first file. It names
+/// a project without a declared name: after `cd app`, with a link `app` to `releases/7`, the project
+/// is `app`.
 pub fn load_from(
     working_dir: Option<&Path>,
+    entered_dir: Option<&Path>,
     sources: &[Source],
     options: &LoadOptions<'_>,
 ) -> std::result::Result<Project, LoadError> {
@@ -76,7 +81,7 @@ pub fn load_from(
         needs_compose: options.dialect == Dialect::Compose,
         ..LoadWarnings::default()
     };
-    let result = load_project(working_dir, sources, options, &mut warnings);
+    let result = load_project(working_dir, entered_dir, sources, options, &mut warnings);
 
     let missing_variables = std::mem::take(&mut warnings.missing_variables);
     let (warnings, dialect_differences) = warnings.into_messages();
@@ -91,6 +96,7 @@ pub fn load_from(
 
 fn load_project(
     working_dir: Option<&Path>,
+    entered_dir: Option<&Path>,
     sources: &[Source],
     options: &LoadOptions<'_>,
     warnings: &mut LoadWarnings,
@@ -107,7 +113,8 @@ fn load_project(
     if scope.is_compose() {
         let declared = discovery::declared_name(sources, &scope, warnings)?;
         project.is_name_declared = declared.is_some();
-        project.name = declared.or_else(|| discovery::folder_name(&project.dir));
+        let named_dir = entered_dir.unwrap_or(&project.dir);
+        project.name = declared.or_else(|| discovery::folder_name(named_dir));
         scope.project_name.clone_from(&project.name);
     }
 

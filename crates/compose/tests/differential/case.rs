@@ -77,7 +77,7 @@ impl Case {
             });
         }
         let project =
-            load_from(working_dir, &sources, &options).map_err(|error| error.to_string())?;
+            load_from(working_dir, None, &sources, &options).map_err(|error| error.to_string())?;
         let text = project.to_yaml(&options).map_err(|error| error.to_string())?;
         Ok((
             parse_fields(&self.hide_dir(&text).replace("$$", "$")),
