@@ -111,35 +111,43 @@ impl swarm_volumes::Engine for VolumeHost {
             self.require_local()?;
         }
 
-        // A task inherits the label of the project from an image that Compose has built, but not
-        // this one.
-        let of_compose = [("label", "com.docker.compose.oneoff=False")];
-        let containers = self.list_containers(ContainerListing::All, &of_compose)?;
-
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let paths = RequestedPaths::new(request);
-        let mut mounts = Vec::new();
-        for container in &containers {
-            let label = |name: &str| &container["Labels"][format!("com.docker.compose.{name}")];
-            let is_of_project = *label("project") == request.project
-                || label("project.working_dir").as_str().is_some_and(|dir| paths.is_folder(dir));
-            if !is_of_project {
-                continue;
-            }
+        let containers = self.list_containers(ContainerListing::All, &[])?;
+        let (of_services, others): (Vec<_>, Vec<_>) = containers
+            .iter()
+            .filter(|container| !describe_user(container).is_task)
+            .partition(|container| is_of_project_service(container, &paths));
 
+        let mut mounts = Vec::new();
+        for container in of_services {
+            let service = compose_label(container, "service").unwrap_or_default();
             let returns_with_engine = self.returns_with_engine(container)?;
-            for mount in container["Mounts"].as_array().into_iter().flatten() {
-                let is_writable = mount["RW"] == true;
+            for mount in describe_survey_mounts(container, &paths) {
                 mounts.push(ComposeMount {
-                    service: text(label("service")),
-                    source: paths.name_source(mount),
-                    target: text(&mount["Destination"]),
-                    has_running_writer: is_running(container) && is_writable,
-                    is_writable,
+                    service: service.to_owned(),
                     returns_with_engine,
+                    ..mount
                 });
             }
         }
+
+        // Any other container matters only as a writer of the same data. One that binds a parent
+        // folder, as for a backup, does not count.
+        let mut data = request.sources.clone();
+        data.extend(mounts.iter().map(|mount| mount.source.clone()));
+        for container in others {
+            for mount in describe_survey_mounts(container, &paths) {
+                if !mount.is_writable || !data.contains(&mount.source) {
+                    continue;
+                }
+
+                let returns_with_engine = self.returns_with_engine(container)?;
+                if mount.has_running_writer || returns_with_engine {
+                    mounts.push(ComposeMount { returns_with_engine, ..mount });
+                }
+            }
+        }
+
         Ok(mounts)
     }
 
@@ -289,6 +297,37 @@ fn find_file_id(source: &str) -> Option<FileId> {
 
     let inode = Inode::resolve(Path::new(source), LinkPolicy::All).ok()?;
     Some(FileId::of(&inode.metadata))
+}
+
+/// Whether `docker compose up` has created the container for the requested project. A container may
+/// inherit the label of the project from an image that Compose has built, but not `oneoff`.
+fn is_of_project_service(container: &Value, paths: &RequestedPaths<'_>) -> bool {
+    if compose_label(container, "oneoff") != Some("False") {
+        return false;
+    }
+
+    compose_label(container, "project") == Some(paths.request.project.as_str())
+        || compose_label(container, "project.working_dir").is_some_and(|dir| paths.is_folder(dir))
+}
+
+fn compose_label<'a>(container: &'a Value, name: &str) -> Option<&'a str> {
+    container["Labels"][format!("com.docker.compose.{name}")].as_str()
+}
+
+/// The caller adds the service, and whether the container returns with the engine.
+fn describe_survey_mounts(container: &Value, paths: &RequestedPaths<'_>) -> Vec<ComposeMount> {
+    let mut mounts = Vec::new();
+    for mount in container["Mounts"].as_array().into_iter().flatten() {
+        let is_writable = mount["RW"] == true;
+        mounts.push(ComposeMount {
+            source: paths.name_source(mount),
+            target: mount["Destination"].as_str().unwrap_or_default().to_owned(),
+            has_running_writer: is_running(container) && is_writable,
+            is_writable,
+            ..ComposeMount::default()
+        });
+    }
+    mounts
 }
 
 fn describe_user(container: &Value) -> Container {

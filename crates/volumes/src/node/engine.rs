@@ -31,6 +31,8 @@ pub trait Engine: Send + Sync {
     /// Includes stopped containers.
     fn list_users(&self, volume: &str) -> Result<Vec<Container>>;
     /// Covers the containers with the name or the folder of the project, including stopped ones.
+    /// Adds, without a service, each mount by which another container than a task writes the same
+    /// data or a source of the request, now or after the next start of the engine.
     fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>>;
     /// Returns the volumes that the container of each task mounts, including stopped containers.
     fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>>;

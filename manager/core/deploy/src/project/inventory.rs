@@ -109,7 +109,10 @@ pub(super) struct Inventory<'a> {
     pub(super) project: &'a ComposeProject,
     /// The services of the stack, by name.
     pub(super) deployed: BTreeMap<&'a str, &'a ServiceSpec>,
+    /// The mounts of the containers that `docker compose up` has created for this project.
     pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
+    /// The writable mounts of all other containers that are no tasks. A node of 0.2.0 lists none.
+    pub(super) standalone_mounts: Vec<(NodeId, &'a ComposeMount)>,
     /// The keys of the volumes that `docker compose down` has left, by their names.
     pub(super) unused_volumes: BTreeMap<&'a String, &'a String>,
     /// The node that has the client's folder. It may be silent.
@@ -177,6 +180,7 @@ impl<'a> Inventory<'a> {
             deployed_host: find_deployed_host(&host_uses, &deployed),
             deployed,
             compose_mounts: Vec::new(),
+            standalone_mounts: Vec::new(),
             unused_volumes: BTreeMap::new(),
             project_node: None,
             silent: BTreeMap::new(),
@@ -224,7 +228,14 @@ impl<'a> Inventory<'a> {
 
         let mounts =
             survey.mounts.iter().filter(|mount| self.contents.contains_key(&*mount.source));
-        self.compose_mounts.extend(mounts.take(ITEMS_MAX).map(|mount| (node, mount)));
+        for mount in mounts.take(ITEMS_MAX) {
+            if mount.service.is_empty() {
+                self.standalone_mounts.push((node, mount));
+            } else {
+                self.compose_mounts.push((node, mount));
+            }
+        }
+
         self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
 
         if let Some(volumes) = &survey.task_volumes {

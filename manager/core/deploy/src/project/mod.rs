@@ -6,7 +6,7 @@
 //!
 //! `inventory` joins the records and the surveys of the nodes. `sources` chooses the path or the
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
-//! `host_uses` lists what else means "this host".
+//! `host_uses` lists what else means "this host". `writers` finds a container that still writes.
 //! `containers` keeps the files and the anonymous volumes of the containers.
 //! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
 //! The result is ordinary specs, which pass admission like all others.
@@ -30,6 +30,7 @@ mod mounts;
 mod plan;
 mod route_ports;
 mod sources;
+mod writers;
 
 pub use images::plan_images;
 pub use inventory::{Surveys, survey_request};
@@ -77,6 +78,7 @@ pub fn plan_project(
     keep_unhealthy_tasks(spec);
     make_sticky(spec);
     homes::choose_homes(&inventory, spec, &mut plan);
+    plan.running_writer = writers::explain_other_writer(&inventory, spec);
     containers::add_labels(spec);
     containers::take_over_containers(&inventory, spec, &mut plan);
 

@@ -217,6 +217,60 @@ fn the_containers_of_compose_lead_to_their_data() {
     }
 }
 
+/// A container on n3 that belongs to no service of the project writes `source`.
+fn with_standalone_writer(source: &str) -> Fixture {
+    let mut fixture = Fixture::with_data(&[(3, source)]);
+    fixture.survey(3).mounts.push(ComposeMount {
+        source: source.into(),
+        target: "/0".into(),
+        has_running_writer: true,
+        is_writable: true,
+        ..ComposeMount::default()
+    });
+    fixture
+}
+
+#[test]
+fn any_container_that_writes_the_data_prevents_its_takeover() {
+    for (source, file) in [("app_data", "data"), ("/app/db", "./db"), ("/srv", "/srv")] {
+        let mut fixture = with_standalone_writer(source);
+        fixture.expect(LAPTOP, file, &format!("error is no task writes {source} on node n3"));
+
+        fixture.survey(3).mounts[0].has_running_writer = false;
+        fixture.survey(3).mounts[0].returns_with_engine = true;
+        fixture.expect(LAPTOP, file, "error again after a reboot");
+    }
+}
+
+#[test]
+fn a_container_may_write_beside_a_reader_or_with_consent() {
+    let mut fixture = with_standalone_writer("/srv");
+    fixture.expect(LAPTOP, "/srv:ro", "");
+    with_standalone_writer("/").expect(LAPTOP, "/", "");
+
+    for (label, value) in [(volumes::WRITERS_LABEL, "many"), (claims::SHARED_LABEL, "/0")] {
+        let mut stack = fixture.parse(LAPTOP, "/srv");
+        stack.services[0].spec.labels.insert(label.into(), value.into());
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+        assert_eq!(plan.running_writer, None, "{label}");
+    }
+
+    // The folder of another node has other files, and a deployed stack has the data already.
+    fixture.survey(2).sources.insert("/srv".into(), SourceContent::Filled);
+    fixture.expect("n2", "/srv", "on node n2");
+    let deployed = Fixture::with_data(&[(3, "/srv")]).expect(LAPTOP, "/srv", "");
+    fixture.store(&deployed);
+    fixture.expect(LAPTOP, "/srv", "on node n3");
+}
+
+#[test]
+fn a_deployer_learns_of_no_writer_without_a_grant() {
+    let mut fixture = with_standalone_writer("/srv");
+    fixture.view.principal.rights.role = UserRole::Deployer;
+
+    fixture.expect(LAPTOP, "/srv", "");
+}
+
 #[test]
 fn the_plan_names_the_data_of_compose_that_the_file_does_not_mount() {
     for source in ["app_data", "/app/db"] {

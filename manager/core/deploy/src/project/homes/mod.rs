@@ -173,7 +173,6 @@ pub(super) fn choose_homes(
 
     let reported_volumes = Vec::from_iter(reports.values().flatten().cloned());
     plan.changes = record_search(inventory.state, &reported_volumes, &reports);
-    plan.running_writer = explain_compose_writers(inventory, &file);
 }
 
 /// A global service reads the paths of each host. A service that accepts the loss of its data still
@@ -634,36 +633,4 @@ fn tie_to_node(inventory: &Inventory<'_>, spec: &mut ServiceSpec, node: NodeId) 
     if !constraints.contains(&constraint) {
         constraints.push(constraint);
     }
-}
-
-/// Two databases on one folder destroy it.
-fn explain_compose_writers(inventory: &Inventory<'_>, file: &StackSpec) -> Option<String> {
-    let claims = file.services.iter().flat_map(|service| DataClaim::of_spec(&service.spec));
-    let written = BTreeSet::from_iter(
-        claims
-            .filter(|claim| claim.writes() && claim.storage != Storage::Device)
-            .map(DataClaim::source),
-    );
-
-    let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
-        written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)
-    });
-
-    if let Some((node, mount)) = taken_over.clone().find(|(_, mount)| mount.has_running_writer) {
-        return Some(format!(
-            "a container of Compose still writes {} on node {}; \
-             run `docker compose stop` there first",
-            mount.source,
-            inventory.state.hostname(*node)
-        ));
-    }
-
-    let (node, mount) =
-        taken_over.find(|(_, mount)| mount.is_writable && mount.returns_with_engine)?;
-    Some(format!(
-        "a stopped container of Compose would write {} on node {} again after a reboot; \
-         run `docker update --restart=no $(docker compose ps --all --quiet)` there first",
-        mount.source,
-        inventory.state.hostname(*node)
-    ))
 }

@@ -1,0 +1,110 @@
+//! Finds a container that would write the data of a project beside its new tasks. Two databases on
+//! one folder destroy it.
+//!
+//! Example: `docker compose stop` has left the container of `docker compose run -d db` running. The
+//! plan refuses to start `shop_db` on the same volume.
+
+use super::{inventory::Inventory, mounts::bound_path};
+use std::{collections::BTreeSet, path::Path};
+use swarm_types::{
+    NodeId, ServiceSpec,
+    claims::{DataClaim, SHARED_LABEL, Storage, declared_targets},
+    deploy::{StackSpec, tied_node},
+    volumes::{VolumeWriters, WRITERS_LABEL, writers_label},
+};
+
+/// Covers only the data that the stack begins to mount. `stack` has its labels and its ties.
+pub(super) fn explain_other_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
+    explain_compose_writer(inventory, stack).or_else(|| explain_standalone_writer(inventory, stack))
+}
+
+/// The tasks take the place of these containers, so no label allows both.
+fn explain_compose_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
+    let claims = stack.services.iter().flat_map(|service| written_claims(&service.spec));
+    let written = BTreeSet::from_iter(claims.map(DataClaim::source));
+
+    let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
+        written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)
+    });
+
+    if let Some((node, mount)) = taken_over.clone().find(|(_, mount)| mount.has_running_writer) {
+        return Some(format!(
+            "a container of Compose still writes {} on node {}; \
+             run `docker compose stop` there first",
+            mount.source,
+            inventory.state.hostname(*node)
+        ));
+    }
+
+    let (node, mount) =
+        taken_over.find(|(_, mount)| mount.is_writable && mount.returns_with_engine)?;
+    Some(format!(
+        "a stopped container of Compose would write {} on node {} again after a reboot; \
+         run `docker update --restart=no $(docker compose ps --all --quiet)` there first",
+        mount.source,
+        inventory.state.hostname(*node)
+    ))
+}
+
+/// The message does not name the container, because a deployer may not see it.
+fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
+    for &(node, mount) in &inventory.standalone_mounts {
+        let source = mount.source.as_str();
+        let mut specs = stack.services.iter().map(|service| &service.spec);
+        let Some(spec) = specs.find(|spec| {
+            expects_no_other_writer(spec, source) && may_use_copy(inventory, spec, source, node)
+        }) else {
+            continue;
+        };
+        if inventory.is_mounted(source) {
+            continue;
+        }
+
+        let host = inventory.state.hostname(node);
+        let conflict = if mount.has_running_writer {
+            format!("a container that is no task writes {source} on node {host}; stop it")
+        } else {
+            format!(
+                "a stopped container would write {source} on node {host} again after a reboot; \
+                 run `docker update --restart=no` on it"
+            )
+        };
+        return Some(format!(
+            "service {}: {conflict} (`docker ps --all --filter volume={source}` lists it there), \
+             or allow several writers with the label {WRITERS_LABEL}=many",
+            spec.name
+        ));
+    }
+
+    None
+}
+
+/// Whether the service writes `source`, and nothing in its spec says that others do so too.
+fn expects_no_other_writer(spec: &ServiceSpec, source: &str) -> bool {
+    if writers_label(&spec.labels) == Some(VolumeWriters::Many) {
+        return false;
+    }
+
+    written_claims(spec).any(|claim| {
+        let is_same_data = claim.source() == source || bound_path(claim.mount) == Some(source);
+        let is_shared = declared_targets(&spec.labels, SHARED_LABEL)
+            .any(|target| target == Path::new(&claim.mount.target));
+        // A log shipper on each node binds `/var/log`, or a backup tool binds `/`.
+        let is_of_host = claim.storage == Storage::Bind && (spec.mode.is_global() || source == "/");
+
+        is_same_data && !is_shared && !is_of_host
+    })
+}
+
+/// Another node may have other files under the same name.
+fn may_use_copy(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str, node: NodeId) -> bool {
+    let homes = inventory.recorded_homes(source);
+
+    inventory.allows(spec, node)
+        && tied_node(&spec.task_template).is_none_or(|tied_to| tied_to == node)
+        && (homes.is_empty() || homes.contains(&node))
+}
+
+fn written_claims(spec: &ServiceSpec) -> impl Iterator<Item = DataClaim<'_>> {
+    DataClaim::of_spec(spec).filter(|claim| claim.writes() && claim.storage != Storage::Device)
+}
