@@ -50,7 +50,7 @@ use swarm_types::{
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, Storage},
     deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
-    members::UNHEALTHY_LABEL,
+    members::{MemberSettings, UNHEALTHY_LABEL},
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
 };
@@ -166,6 +166,13 @@ fn make_sticky(stack: &mut StackSpec) {
             continue;
         }
 
+        spec.labels.entry(STICKY_LABEL.to_owned()).or_insert_with(|| true.to_string());
+
+        // Either value would keep all slots on one copy, and each member needs its own.
+        if MemberSettings::from_labels(&spec.labels).has_members() {
+            continue;
+        }
+
         let has_replicas =
             spec.mode.replicated.as_ref().is_some_and(|mode| mode.replicas > Some(1));
         let writers = if has_replicas || spec.labels.contains_key(AUTOSCALE_LABEL) {
@@ -174,7 +181,6 @@ fn make_sticky(stack: &mut StackSpec) {
             VolumeWriters::One
         };
 
-        spec.labels.entry(STICKY_LABEL.to_owned()).or_insert_with(|| true.to_string());
         spec.labels.entry(WRITERS_LABEL.to_owned()).or_insert_with(|| writers.to_string());
     }
 }

@@ -353,6 +353,26 @@ fn a_health_check_stops_no_task_unless_the_file_says_so() {
 }
 
 #[test]
+fn replicas_share_their_volume_unless_they_are_members() {
+    let fixture = Fixture::with_data(&[]);
+    let mut stack = fixture.parse("n1", "uploads; votes; rows");
+    for service in &mut stack.services {
+        service.spec.mode = serde_json::from_value(json!({"Replicated": {"Replicas": 3}})).unwrap();
+    }
+    stack.services[1].spec.labels.insert(members::QUORUM_LABEL.into(), "majority".into());
+    stack.services[2].spec.labels.insert(members::PRIMARY_LABEL.into(), "cmd:true".into());
+
+    plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+    let labels = [0, 1, 2].map(|index| &stack.services[index].spec.labels);
+    assert_eq!(labels.map(volumes::sticky_label), [Some(true); 3]);
+    assert_eq!(
+        labels.map(volumes::writers_label),
+        [Some(volumes::VolumeWriters::Many), None, None]
+    );
+}
+
+#[test]
 fn a_folder_without_the_sent_files_replaces_none() {
     let mut fixture = Fixture::with_data(&[]);
     let first = fixture.expect(LAPTOP, "./site:ro", "travels read-only");

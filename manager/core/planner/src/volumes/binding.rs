@@ -27,6 +27,7 @@ use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
     claims::{CopyCondition, is_bind_path},
+    members::MemberSettings,
     status_text::Filter,
     volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
@@ -532,6 +533,8 @@ impl SlotRequest<'_, '_> {
 
         match self.writers() {
             Some(writers) => writers == VolumeWriters::One,
+            // Each member needs its own files, also if a backup service writes the volume too.
+            None if MemberSettings::from_labels(&spec.labels).has_members() => true,
             None => !self.has_equal_writer(volume),
         }
     }

@@ -180,6 +180,17 @@ fn a_helper_on_the_volume_does_not_let_the_database_write_twice() {
 }
 
 #[test]
+fn members_share_no_copy_beside_another_sticky_writer() {
+    let member = both(sticky("data"), label(swarm_types::members::QUORUM_LABEL, "majority"));
+    let world = World::with_nodes(3).service_with("db", 1, member).settled();
+    let mut world = world.service_with("backup", 1, sticky("data")).settled();
+
+    world.scale("db", 2);
+
+    assert_eq!(location(&mut world, "db.2"), "n2");
+}
+
+#[test]
 fn a_canary_does_not_double_the_writer_of_a_sidecar() {
     let world = World::with_nodes(1).service("web", 1).service_with(
         "log",
