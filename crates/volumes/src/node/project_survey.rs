@@ -42,22 +42,29 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
     Ok(survey)
 }
 
-/// `docker compose down` removes the containers, and leaves the label of each volume. Omits the
-/// keys that the file lacks.
+/// Lists what `docker compose down` or `docker compose stop` has left of any project. Omits the keys
+/// that the file lacks.
 fn list_unused_volumes(
     engine: &dyn Engine,
     request: &SurveyRequest,
 ) -> Result<BTreeMap<String, String>> {
     const KEY_LABEL: &str = "com.docker.compose.volume";
-    let volumes =
-        engine.list_volumes(&format!(r#"{{"dangling":["true"],"label":["{KEY_LABEL}"]}}"#))?;
 
-    let keyed = volumes
-        .into_iter()
-        .filter_map(|volume| Some((volume.name, volume.labels?.remove(KEY_LABEL)?)));
-    Ok(keyed
-        .filter(|(_, key)| request.sources.iter().any(|source| source.ends_with(key)))
-        .collect())
+    let mut unused = BTreeMap::new();
+    for volume in engine.list_volumes(&format!(r#"{{"label":["{KEY_LABEL}"]}}"#))? {
+        let Some(key) = volume.labels().remove(KEY_LABEL) else { continue };
+        if !request.sources.iter().any(|source| source.ends_with(&key)) {
+            continue;
+        }
+
+        // A project that still runs is another application, and a task has taken its volume over.
+        let users = engine.list_users(&volume.name)?;
+        if !users.iter().any(|user| user.is_running || user.is_task) {
+            unused.insert(volume.name, key);
+        }
+    }
+
+    Ok(unused)
 }
 
 fn observe_volume(engine: &dyn Engine, name: &str) -> Result<Option<SourceContent>> {
@@ -115,8 +122,29 @@ fn find_inode(path: &Path, policy: LinkPolicy) -> io::Result<Option<Inode>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Container, tests::Node};
     use SourceContent::{Empty, Filled};
     use std::fs;
+
+    #[test]
+    fn the_volume_of_a_stopped_project_is_unused() {
+        let node = Node::new();
+        let labels = [("com.docker.compose.volume".to_owned(), "data".to_owned())].into();
+        node.engine.create_volume("prod_data", &labels).unwrap();
+        let request =
+            SurveyRequest { sources: ["shop_data".to_owned()].into(), ..SurveyRequest::default() };
+
+        for (is_running, is_task, is_unused) in
+            [(false, false, true), (true, false, false), (false, true, false)]
+        {
+            let user = Container { id: "1".into(), name: "db".into(), is_task, is_running };
+            *node.engine.users.lock().unwrap() = vec![user];
+
+            let unused = list_unused_volumes(&node.engine, &request).unwrap();
+
+            assert_eq!(unused.contains_key("prod_data"), is_unused);
+        }
+    }
 
     #[test]
     fn a_link_reveals_its_target_only_on_request() {

@@ -35,7 +35,7 @@ const XATTRS: [(&str, &str, &[u8]); 3] = [
 pub(crate) struct FakeEngine {
     pub(crate) root: tempfile::TempDir,
     volumes: Mutex<BTreeMap<String, EngineVolume>>,
-    users: Mutex<Vec<Container>>,
+    pub(crate) users: Mutex<Vec<Container>>,
     pub(crate) containers: Mutex<Vec<ContainerMounts>>,
 }
 

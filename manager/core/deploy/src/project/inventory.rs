@@ -113,7 +113,7 @@ pub(super) struct Inventory<'a> {
     pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
     /// The writable mounts of all other containers that are no tasks. A node of 0.2.0 lists none.
     pub(super) standalone_mounts: Vec<(NodeId, &'a ComposeMount)>,
-    /// The keys of the volumes that `docker compose down` has left, by their names.
+    /// The keys of the volumes that a stopped or removed project has left, by their names.
     pub(super) unused_volumes: BTreeMap<&'a String, &'a String>,
     /// The node that has the client's folder. It may be silent.
     pub(super) project_node: Option<NodeId>,

@@ -77,8 +77,8 @@ impl<'a> FileSource<'a> {
         Ok(chosen.to_owned())
     }
 
-    /// Without its containers, nothing tells whether a project with another name came from this
-    /// file. So the operator decides.
+    /// Nothing tells whether a project with another name and folder came from this file. So the
+    /// operator decides.
     fn choose_new_volume(&self, key: &str) -> Result<&'a str, SourceError> {
         for (name, unused_key) in &self.inventory.unused_volumes {
             if unused_key.as_str() != key {
