@@ -288,6 +288,22 @@ fn the_plan_names_the_data_of_compose_that_the_file_does_not_mount() {
 }
 
 #[test]
+fn the_plan_names_the_data_of_a_service_that_the_file_has_renamed() {
+    for source in [&*"a".repeat(64), "/opt/app/db"] {
+        let mut fixture = Fixture::with_data(&[(3, source)]);
+        fixture.survey(3).mounts.push(ComposeMount {
+            service: "former".into(),
+            source: source.into(),
+            target: "/0".into(),
+            is_writable: true,
+            ..ComposeMount::default()
+        });
+
+        fixture.expect(LAPTOP, "", &format!("no task mounts {source}, which Compose"));
+    }
+}
+
+#[test]
 fn no_volume_starts_empty_beside_that_of_a_removed_project() {
     let mut fixture = Fixture::with_data(&[(3, "prod_data")]);
     let deployed = fixture.expect("n1", "data", "");

@@ -17,19 +17,38 @@ pub(super) fn describe_unmounted_data(
     chosen: &StackSpec,
 ) -> BTreeSet<String> {
     let mounted = BTreeSet::from_iter(stack_mounts(chosen).map(|(_, mount)| source_of(mount)));
+    let has_new_service =
+        file.services.iter().any(|service| !inventory.deployed.contains_key(&*service.spec.name));
 
     let mut notes = BTreeSet::new();
     for &(node, old) in &inventory.compose_mounts {
-        // A service keeps its anonymous volumes, unless the file gives them up.
-        let is_kept = mounted.contains(old.source.as_str()) || is_generated_name(&old.source);
-        if is_kept || !old.is_writable || !inventory.has_data(&old.source) {
+        if mounted.contains(old.source.as_str())
+            || !old.is_writable
+            || !inventory.has_data(&old.source)
+        {
             continue;
         }
 
         let mut specs = file.services.iter().map(|service| &service.spec);
         let Some(spec) = specs.find(|spec| inventory.is_service(spec, &old.service)) else {
+            // The file may have renamed the service, and only the old name leads to its data.
+            if has_new_service && !inventory.is_of_other_stack(&old.source) {
+                notes.insert(format!(
+                    "no task mounts {}, which Compose has mounted at {} of {}; the file lacks \
+                     that service, so its data stays unused on node {}",
+                    old.source,
+                    old.target,
+                    old.service,
+                    inventory.state.hostname(node)
+                ));
+            }
             continue;
         };
+
+        // A service keeps its anonymous volumes, unless the file gives them up.
+        if is_generated_name(&old.source) {
+            continue;
+        }
 
         // The plan already says what each source of the file becomes.
         let has_source = mounts_of(spec).any(|mount| {
