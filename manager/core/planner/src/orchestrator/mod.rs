@@ -135,7 +135,10 @@ fn record_anonymous_volumes(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) 
     let mut changed_slots = 0;
     for key in pass.dirty_keys(dirty) {
         let tasks = pass.tasks(key);
-        if pass.planning.volumes.record_anonymous_volumes(&service, &tasks, now) {
+        let records = &mut pass.planning.volumes;
+        if records.record_anonymous_volumes(&service, &tasks, now)
+            || records.record_compose_volumes(&service, &tasks, now)
+        {
             changed_slots += 1;
         }
         if changed_slots == RECORDED_SLOTS_PER_PASS_MAX {

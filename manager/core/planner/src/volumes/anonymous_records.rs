@@ -24,6 +24,7 @@ use swarm_types::{
     anonymous_volumes::{
         VOLUMES_PER_SLOT_MAX, VolumesByTarget, is_keepable_target, slot_volume_name,
     },
+    deploy::COMPOSE_LABEL,
     volumes::is_generated_name,
 };
 
@@ -134,6 +135,48 @@ impl VolumeRecords<'_> {
 
             self.give_to_slot(service, task, target, &name, now);
             is_changed = true;
+        }
+
+        is_changed
+    }
+
+    /// Records the targets of the anonymous volumes that a takeover from Compose has written into
+    /// the spec, because `stack rm` ends that spec. Returns whether a record changed.
+    pub(crate) fn record_compose_volumes(
+        &mut self,
+        service: &Service,
+        tasks: &[Arc<Task>],
+        now: Timestamp,
+    ) -> bool {
+        let state = self.state;
+        let spec = &service.current.spec;
+        let Some(stack) = stack_of(&spec.labels) else { return false };
+        let Some(container) = &spec.task_template.container_spec else { return false };
+        let Some(task) = tasks.iter().rfind(|task| task.node_id.is_some()) else { return false };
+
+        // A takeover covers only a service with one container.
+        let is_first_slot = task.slot == 1 && has_lasting_slot(state, task);
+        // The volume of a slot passes no admission, so it would outlast the revocation of a grant.
+        let is_restricted = state.access().policy(stack).is_some_and(|policy| policy.restricted);
+        if !spec.labels.contains_key(COMPOSE_LABEL) || !is_first_slot || is_restricted {
+            return false;
+        }
+
+        let recorded = slot_records(state, service, task.slot, task.node_id);
+        let mut is_changed = false;
+        for mount in &container.mounts {
+            let Mount { source, target, .. } = mount;
+            if mount.read_only || !is_generated_name(source) || !is_keepable_target(target) {
+                continue;
+            }
+
+            let lacks_target = self
+                .get(source)
+                .is_some_and(|volume| volume.stack == stack && volume.anonymous.is_none());
+            if lacks_target && !recorded.contains_key(target.as_str()) {
+                self.give_to_slot(service, task, target, source, now);
+                is_changed = true;
+            }
         }
 
         is_changed

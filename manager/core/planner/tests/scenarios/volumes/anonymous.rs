@@ -98,6 +98,33 @@ fn a_volume_outlives_its_service_and_its_label() {
 }
 
 #[test]
+fn a_volume_of_compose_returns_after_its_stack_is_removed() {
+    let name = "a".repeat(64);
+    let of_project = |spec: &mut ServiceSpec| {
+        label(ANONYMOUS_LABEL, "slot")(spec);
+        label(swarm_types::deploy::COMPOSE_LABEL, "true")(spec);
+        label(swarm_types::STACK_LABEL, "shop")(spec);
+    };
+    let taken_over = |spec: &mut ServiceSpec| {
+        of_project(spec);
+        let container = spec.task_template.container_spec.as_mut().expect("it has a container");
+        container.mounts.push(swarm_types::Mount {
+            kind: swarm_types::MountType::Volume,
+            source: name.clone(),
+            target: "/data".into(),
+            ..swarm_types::Mount::default()
+        });
+    };
+    let mut world = upgraded_world().service_with("db", 1, taken_over).settled();
+    assert_eq!(assigned_volume(&world, "db.1"), None, "the spec has the mount");
+
+    world.remove("db");
+    let world = world.settled().service_with("db", 1, of_project).settled();
+
+    assert_eq!(assigned_volume(&world, "db.1"), Some(name));
+}
+
+#[test]
 fn a_label_or_another_mount_gives_the_volume_up_until_a_rollback() {
     let edits: [fn(&mut ServiceSpec); 3] = [
         |spec| label(ANONYMOUS_LABEL, "task")(spec),
