@@ -400,7 +400,14 @@ fn switch_copy(
         record_set_aside(records, name, target, moving.attempt, now);
     }
 
+    // The files in `data.replaced.7` are a newer copy on any node, until the operator settles them.
     let volume = records.edit(name);
+    let unsettled = match volume.copies.get(&moving.source) {
+        Some(source) if source.is_newer() => source.replacement,
+        _ => None,
+    };
+
     record_replacement(state, volume, moving.source, ReplacingData::Move, successor, now);
     transfer_slots(volume, &[moving.source], target, now);
+    volume.copies.entry(target.id()).and_modify(|copy| copy.replacement = unsettled);
 }

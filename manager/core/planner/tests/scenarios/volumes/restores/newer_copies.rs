@@ -174,6 +174,20 @@ fn adopt_refuses_a_newer_copy_that_was_set_aside() {
 }
 
 #[test]
+fn a_copy_that_was_set_aside_stays_newer_through_a_move() {
+    let mut world = saved(database());
+    restore(&mut world, of("data"), "");
+    complete(&mut world);
+    let set_aside = world.state.volumes().iter().find(|volume| volume.name != "data").unwrap();
+    let name = set_aside.name.clone();
+
+    start(&mut world, &name, "n2").expect("n2 fits");
+    advance_to(&mut world, MovePhase::Completed);
+
+    assert_eq!(list_newer(&world), "data.replaced@n2");
+}
+
+#[test]
 fn a_forgotten_copy_is_reported_when_its_node_returns() {
     let mut world = database();
     world.down("n1");
