@@ -266,7 +266,15 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
     let mut status = move_status(&view.state, ended, 0);
     view.redact_error(&mut status.error);
 
-    let (verdict, advice) = match ended.restore {
+    let (verdict, advice) = match &ended.restore {
+        // The new name has no backup of its own.
+        Some(restore) if restore.kind == RestoreKind::Beside => (
+            "was not restored on",
+            format!(
+                "Repeat the restore with `--as {name}`, or let this warning expire. \
+                 `--at` takes an earlier backup."
+            ),
+        ),
         Some(_) => (
             "was not restored on",
             "`swarm volume restore` tries again, and `--at` takes an earlier backup.".to_owned(),
