@@ -239,7 +239,18 @@ fn list_other_member_data(state: &State, forgotten: &Volume, node: NodeId) -> BT
     others
 }
 
-/// Returns the changes of [`require_unused`].
+/// Returns the changes of [`require_unused`]. The first case that matches decides:
+///
+/// | The copy on n1 | Example | Its record |
+/// |---|---|---|
+/// | still serves other slots | `web.2` has left, and `web.1` stays | only loses the departure |
+/// | is kept, and n1 is down | `data` was restored on n2 | is settled, unless an earlier `forget` has kept it |
+/// | is a newer one | n1 has returned after that restore | is settled |
+/// | binds its slots, and n1 is down or has a member's files | `db.1` waits for the dead n1 | becomes a kept one |
+/// | is any other | the volume was deleted on n1 | is removed |
+///
+/// A settled copy is no longer reported or protected. Files on a node that is down stay unsettled
+/// when they lose their slots, so that the doctor reports them if the node returns.
 fn forget_copy(
     records: &mut VolumeRecords<'_>,
     stored: &Volume,

@@ -393,8 +393,17 @@ fn has_silent_home(state: &State, volume: &Volume) -> bool {
     })
 }
 
-/// Whether the record is from [`suspect_move_target`], and unsettled. It has neither a time nor a
-/// successor.
+/// Whether a search has found these files after the swarm went back to an earlier state, and the
+/// operator has yet to settle them.
+///
+/// For example, `data` moves from n1 to n2 on Tuesday, and the swarm returns to its backup of Monday.
+/// The state has `data` on n1, and n2 reports files with that name. Their age is unknown.
+///
+/// Only [`suspect_move_target`] writes a record with all three of these marks:
+///
+/// - `recorded_at` is zero, because the state knows no move to this node.
+/// - The replacement is [`ReplacingData::OtherFiles`], because no command has replaced the copy.
+/// - The replacement has no successor, because the copy had no slots to pass on.
 fn is_found_after_restore(copy: &VolumeCopy) -> bool {
     let lacks_successor = copy
         .replacement

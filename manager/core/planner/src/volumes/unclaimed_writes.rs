@@ -3,6 +3,8 @@
 //! For example, n1 has returned with the only copy of the last orders in `data`. The service `tool`
 //! mounts `data` and lists its target in `swarm.volume.disposable`, so no record binds it. It must
 //! avoid n1 until the operator has settled that copy.
+//!
+//! A mount with a claim avoids such a copy too, also in a global service. `binding` decides that.
 
 use super::{
     mounts::{SlotMount, slot_mounts},
