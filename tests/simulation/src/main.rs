@@ -38,10 +38,13 @@ use tracing_subscriber::{
 };
 use world::phases::run_world;
 
-/// A seed normally takes about a second of CPU time. Exceeding this limit indicates a livelock.
-const SEED_CPU_TIME_MAX: Duration = Duration::from_secs(120);
+/// A tick normally takes less than a millisecond of CPU time. Exceeding this limit indicates a
+/// livelock.
+const TICK_CPU_TIME_MAX: Duration = Duration::from_secs(60);
 /// Exceeding this limit indicates a deadlock, even on a busy machine.
-const SEED_WALL_TIME_MAX: Duration = Duration::from_secs(600);
+const TICK_WALL_TIME_MAX: Duration = Duration::from_secs(300);
+/// In virtual time. A world with all features lasts about ten minutes.
+const WORLD_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
 
 #[derive(Parser)]
 #[command(about = "Runs deterministic simulations of a cluster")]
@@ -106,12 +109,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
     let dir = dir.expect("a temporary directory");
     let path = dir.path().to_owned();
     std::thread::spawn(move || {
-        // Count the seconds, because the clocks return virtual time.
-        let mut seconds = 0;
-        while seconds < SEED_WALL_TIME_MAX.as_secs() && system::cpu_time() < SEED_CPU_TIME_MAX {
-            std::thread::sleep(Duration::from_secs(1));
-            seconds += 1;
-        }
+        wait_for_hang();
         println!("seed {seed} failed: it hangs; the last event was\n  {}", world::last_event());
         std::process::exit(1);
     });
@@ -128,6 +126,29 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
         Err(error) => {
             println!("seed {seed} failed: {error}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns once a tick or the world does not end. The real time of a whole world has no limit,
+/// because it depends on the build and on the load of the machine.
+fn wait_for_hang() {
+    let mut tick = system::virtual_time();
+    let mut cpu_time_at_tick = system::cpu_time();
+    // Count the seconds, because the clocks return virtual time.
+    let mut seconds_in_tick = 0;
+
+    while tick < WORLD_TIME_MAX
+        && seconds_in_tick < TICK_WALL_TIME_MAX.as_secs()
+        && system::cpu_time() < cpu_time_at_tick + TICK_CPU_TIME_MAX
+    {
+        std::thread::sleep(Duration::from_secs(1));
+        seconds_in_tick += 1;
+
+        if system::virtual_time() != tick {
+            tick = system::virtual_time();
+            cpu_time_at_tick = system::cpu_time();
+            seconds_in_tick = 0;
         }
     }
 }

@@ -33,6 +33,10 @@ pub(crate) fn set_time(nanos: u64) {
     NANOS.store(nanos, Relaxed);
 }
 
+pub(crate) fn virtual_time() -> Duration {
+    Duration::from_nanos(NANOS.load(Relaxed))
+}
+
 pub(crate) fn set_clock_offset(seconds: i64) {
     CLOCK_OFFSET.store(seconds, Relaxed);
 }
