@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
+use swarm_agent::executor::LocalData as _;
 use swarm_nodes::streams::{
     backups::{RestoreOrder, VolumeRestorer},
     volumes::orders::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
@@ -181,8 +182,12 @@ impl SimulatedVolumes {
                 .named(name)
                 .is_some_and(|volume| volume.state_on(node) == Some(CopyState::InUse));
             if *last_node == node || is_home || is_target {
+                let executor = self.engines[&node].executor();
                 return Err(format!(
-                    "a prune on node {node} has removed the newest copy of volume {name}"
+                    "a prune on node {node} has removed the newest copy of volume {name}; the node \
+                     protects {:?}, and the record is {:?}",
+                    *executor.protected_volumes().borrow(),
+                    state.volumes().named(name)
                 ));
             }
         }
