@@ -12,6 +12,7 @@
 use super::{
     HEAL_TIMEOUT, NODES, World, compose_project, deployer_backups,
     members::{self, MEMBER_COUNT, MEMBER_NETWORK, MEMBER_SIDECAR, MEMBER_VOLUME, MEMBERS},
+    requests::post,
 };
 use crate::{
     client::{self, call},
@@ -37,6 +38,7 @@ use swarm_state::{State, Task};
 use swarm_types::{
     Availability, Payload, STACK_LABEL, TaskState,
     restart::RESTART_LABEL,
+    status_text::{Filter, is_rejected_by},
     volumes::{STICKY_LABEL, WRITERS_LABEL},
 };
 
@@ -103,12 +105,45 @@ pub(super) fn check_all_features(
         world.end_faults();
     }
     world.heal()?;
-    let rests = world.until(HEAL_TIMEOUT, "the stack does not come to rest", |world| {
-        describe_open_work(&world.newest).is_none()
-    });
-    rests.map_err(|what| {
-        format!("{what}: {}", describe_open_work(&world.newest).unwrap_or_default())
-    })
+    wait_for_rest(world)
+}
+
+fn wait_for_rest(world: &mut World) -> Result<(), String> {
+    loop {
+        let rests = world.until(HEAL_TIMEOUT, "the stack does not come to rest", |world| {
+            describe_open_work(&world.newest).is_none() || is_database_locked_out(&world.newest)
+        });
+        rests.map_err(|what| {
+            format!("{what}: {}", describe_open_work(&world.newest).unwrap_or_default())
+        })?;
+        if !is_database_locked_out(&world.newest) {
+            return Ok(());
+        }
+
+        world.record_event("the operator lets the API leave the node of the database".to_owned());
+        let api = world.newest.service_named(API).expect("it locks the database out").clone();
+        let mut spec = (*api.current.spec).clone();
+        spec.labels.remove(RESTART_LABEL);
+        post(
+            world,
+            &format!("/services/{API}/update?version={}", api.version.index),
+            &json!(spec),
+        )?;
+    }
+}
+
+/// Whether a task of the API has taken the node of the data while the database had neither name. It
+/// restarts in place, so it gives up its container only on the word of the operator.
+fn is_database_locked_out(state: &State) -> bool {
+    let restarts_in_place = state
+        .service_named(API)
+        .is_some_and(|api| api.current.spec.labels.contains_key(RESTART_LABEL));
+
+    restarts_in_place
+        && [DATABASE, RENAMED_DATABASE].into_iter().any(|name| {
+            tasks_of(state, name).all(|task| task.node_id.is_none())
+                && tasks_of(state, name).any(|task| is_rejected_by(&task.status, Filter::NeverWith))
+        })
 }
 
 /// Runs the clients of `deployer_backups.rs` again in the healed cluster. During the faults few of
