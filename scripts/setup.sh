@@ -36,7 +36,7 @@ require_group() {
 		;;
 	test)
 		require docker-registry skopeo chromium-headless-shell certutil:libnss3-tools cfssl:golang-cfssl pebble age zstd jq \
-			ssh:openssh-client mkfs.ext4:e2fsprogs knotd:knot
+			ssh:openssh-client mkfs.ext4:e2fsprogs knotd:knot ethtool
 		require_python ensurepip:python3-venv grpc:python3-grpcio websockets:python3-websockets aiosmtpd:python3-aiosmtpd
 		# Docker 20.10, the reference of the conformance checks, links this library.
 		ldconfig --print-cache | grep -qF libdevmapper.so || add libdevmapper1.02.1

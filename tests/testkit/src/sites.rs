@@ -61,6 +61,12 @@ impl Testbed {
     /// Moves the host into the /24 of `private`, behind a 1:1 NAT. Like many clouds, the NAT does
     /// not serve the host itself.
     pub fn move_behind_nat(&self, host: &Host, private: Ipv4Addr) -> Result<()> {
+        // A real router sees complete checksums, but a veth pair leaves them open. With the inner
+        // one open, the rewrite below breaks the outer one of VXLAN, and some kernels verify that.
+        for sender in self.hosts() {
+            sender.sh("ethtool --offload eth0 tx off")?.ok()?;
+        }
+
         let port = host.hostname();
         let public = host.ip();
         let router = Ipv4Addr::from_bits(private.to_bits() & !0xff | 254);
