@@ -30,7 +30,9 @@ const JOB: &str = "wiki_job";
 const CONFIG: &str = "wiki_conf";
 /// Starts the images and the configs of the deployer, and names the service whose account it uses.
 /// A user would need a CA, whose keys no seed repeats.
-pub(super) const DEPLOYER: &str = "ci";
+///
+/// No id starts with this name. As in Docker, a second removal would otherwise hit that service.
+pub(super) const DEPLOYER: &str = "robot";
 const FORBIDDEN_BIND: &str = "/etc";
 /// The admin grants and revokes it.
 const SHARED_BIND: &str = "/srv/wiki";
