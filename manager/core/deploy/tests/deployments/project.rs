@@ -552,6 +552,53 @@ fn a_second_stack_leaves_the_volume_to_the_first() {
     );
 }
 
+/// Stores a service of the stack `other` that writes the volume.
+fn store_other_writer(fixture: &mut Fixture, volume: &str) {
+    let mut spec = fixture.parse(LAPTOP, "data").services.remove(0).spec;
+    spec.name = "other_s0".into();
+    spec.labels.insert(STACK_LABEL.into(), "other".into());
+    spec.task_template.container_spec.as_mut().expect("it has a container").mounts[0].source =
+        volume.into();
+
+    let (_, changes) =
+        swarm_planner::commands::new_service(spec, Timestamp::default(), &mut || [9; 16]);
+    fixture.apply(changes);
+}
+
+#[test]
+fn a_stack_does_not_begin_to_write_its_own_volume_beside_another_stack() {
+    let mut fixture = Fixture::with_data(&[(3, "shop_data")]);
+    let deployed = fixture.expect("n1", "data", "");
+
+    store_other_writer(&mut fixture, "shop_data");
+
+    fixture.expect("n1", "data", "error another stack has taken shop_data");
+    fixture.expect("n1", "data:ro", "");
+
+    // The file shares the volume by its `name`.
+    let mut named = fixture.parse("n1", "data");
+    named.project.as_mut().unwrap().volume_keys.clear();
+    let plan = plan_project(&fixture.view, "shop", &mut named, &fixture.surveys);
+    assert!(plan.errors.is_empty(), "{plan:#?}");
+
+    // The stack already mounts the volume.
+    fixture.store(&deployed);
+    fixture.expect("n1", "data", "");
+}
+
+#[test]
+fn the_plan_names_an_anonymous_volume_that_another_stack_has_taken() {
+    let anonymous = "a".repeat(64);
+    let mut fixture = with_standalone_writer(&anonymous);
+    fixture.survey(3).mounts[0].service = "s0".into();
+    fixture.survey(3).mounts[0].has_running_writer = false;
+
+    store_other_writer(&mut fixture, &anonymous);
+
+    let stack = fixture.expect("n1", "", "/0 starts empty, because another stack has taken");
+    assert!(!format!("{stack:?}").contains(&anonymous));
+}
+
 #[test]
 fn a_deployer_learns_nothing_without_a_grant() {
     let [without, with] = [&[][..], &[(1, "/app/db"), (2, "/srv"), (3, "app_data")]].map(|data| {

@@ -280,10 +280,6 @@ impl<'a> FileSource<'a> {
         })
     }
 
-    fn is_written(&self) -> bool {
-        self.uses.iter().any(|(_, mount)| !mount.read_only)
-    }
-
     fn classify_files(&self, bind: &RelativeBind) -> ClientFiles {
         if let Some(reason) = &bind.obstacle {
             return ClientFiles::Unportable(TravelObstacle::NotSent(reason.clone()));

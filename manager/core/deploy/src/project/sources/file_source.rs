@@ -54,6 +54,11 @@ pub(super) enum SourceError {
     )]
     OtherWriter(String),
     #[error(
+        "another stack has taken {0}, and writes it; remove that stack first, start empty with \
+         another `name` in the file, or share the volume with `name: {0}`"
+    )]
+    Taken(String),
+    #[error(
         "cannot travel to the nodes, because {0}; deploy from a folder on a node, \
          or put the files into the image or into a volume (`swarm volume import`)"
     )]
@@ -77,6 +82,10 @@ impl<'a> FileSource<'a> {
     ) -> Option<Self> {
         let uses = Vec::from_iter(stack_mounts(file).filter(|(_, mount)| mount.source == name));
         (!uses.is_empty()).then_some(Self { inventory, file, name, uses })
+    }
+
+    pub(super) fn is_written(&self) -> bool {
+        self.uses.iter().any(|(_, mount)| !mount.read_only)
     }
 
     /// Whether no other mount of the file names it.

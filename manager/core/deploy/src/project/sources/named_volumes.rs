@@ -47,6 +47,10 @@ impl<'a> FileSource<'a> {
             }
         };
 
+        if chosen == self.name && !is_deployed && self.is_taken() {
+            return Err(SourceError::Taken(self.name.to_owned()));
+        }
+
         let has_project_name = !inventory.project.name.is_empty();
         if chosen != self.name {
             notes.push(format!("volume {key}: uses the existing volume {chosen}"));
@@ -75,6 +79,23 @@ impl<'a> FileSource<'a> {
         }
 
         Ok(chosen.to_owned())
+    }
+
+    /// Whether the users would write the stack's own volume beside another stack. For example,
+    /// the stack `test` has taken `prod_db` from Compose before the first deployment of `prod`.
+    fn is_taken(&self) -> bool {
+        let inventory = self.inventory;
+        if !self.is_written() || !inventory.may_read(self.name) {
+            return false;
+        }
+
+        // This stack had the volume first, so the other one mounts it as external.
+        let record = inventory.state.volumes().named(self.name);
+        if record.is_some_and(|record| record.stack == inventory.stack) {
+            return false;
+        }
+
+        inventory.has_other_writer(self.name)
     }
 
     /// Nothing tells whether a project with another name and folder came from this file. So the

@@ -45,15 +45,25 @@ pub(super) fn describe_unmounted_data(
             continue;
         };
 
-        // A service keeps its anonymous volumes, unless the file gives them up.
+        let has_source = mounts_of(spec).any(|mount| {
+            !mount.source.is_empty() && Path::new(&mount.target) == Path::new(&old.target)
+        });
+
+        // A service keeps its anonymous volumes, unless the file gives them up, or another stack
+        // has taken them.
         if is_generated_name(&old.source) {
+            let is_new = !inventory.deployed.contains_key(&*spec.name);
+            if is_new && !has_source && inventory.is_of_other_stack(&old.source) {
+                notes.insert(format!(
+                    "service {}: {} starts empty, because another stack has taken the anonymous \
+                     volume {}",
+                    spec.name, old.target, old.source
+                ));
+            }
             continue;
         }
 
         // The plan already says what each source of the file becomes.
-        let has_source = mounts_of(spec).any(|mount| {
-            !mount.source.is_empty() && Path::new(&mount.target) == Path::new(&old.target)
-        });
         if has_source || inventory.deployed.contains_key(&*spec.name) {
             continue;
         }
