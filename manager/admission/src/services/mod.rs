@@ -34,7 +34,7 @@ use swarm_planner::{
     revisions::is_same_spec,
     rollbacks::rollback_versions,
     sidecars::{SidecarError, check_sidecar_pairs},
-    volumes::track_writers,
+    volumes::{check_shared_copies, track_writers},
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
@@ -339,6 +339,10 @@ impl StatefulSteps for UpdateService {
         ResolvedUpdate { service, spec, .. }: &ResolvedUpdate,
     ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
+        if !self.is_rollback() {
+            check_shared_copies(state, service, spec).map_err(ApiError::failed_precondition)?;
+        }
+
         autoscale::check_spec(spec, Some(service)).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, Some(service))
     }
@@ -385,10 +389,9 @@ impl StatefulSteps for UpdateService {
         set_registry_auth(&mut changes, auth);
         set_limited_author(&mut changes, limited_author);
 
-        let is_rollback = self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)));
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
-                finish_update(Arc::make_mut(updated), is_rollback, drops_previous)?;
+                finish_update(Arc::make_mut(updated), self.is_rollback(), drops_previous)?;
                 if keeps_rotation {
                     start_rollback(
                         Arc::make_mut(updated),
@@ -414,6 +417,10 @@ impl UpdateService {
     #[must_use]
     pub fn sent_spec(&self) -> Option<&ServiceSpec> {
         self.spec.as_ref()
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)))
     }
 
     /// An admin's rollback restores a spec together with its author.

@@ -100,6 +100,29 @@ async fn no_rollback_restores_a_privileged_spec() {
 }
 
 #[tokio::test]
+async fn only_a_rollback_leaves_two_replicas_on_a_copy_with_one_writer() {
+    let (world, _) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let admin = Client::admin(&world);
+    let writers = |spec, value| with(spec, "/Labels/swarm.volume.writers", json!(value));
+    let mounts = json!([{"Type": "volume", "Source": "data", "Target": "/data"}]);
+    let spec = with_container(spec("db"), "Mounts", mounts);
+    let spec = with(spec, "/Mode", json!({"Replicated": {"Replicas": 2}}));
+    let spec = with(spec, "/Labels", json!({"swarm.volume.sticky": "true"}));
+    allowed(world.post("/services/create", &writers(spec, "one")).await);
+    allowed(admin.update("db", "", |spec| writers(spec, "many")).await);
+    for _ in 0..5 {
+        plans::settle(&world).await;
+    }
+
+    let (_, refusal) = admin.update("db", "", |spec| writers(spec, "one")).await;
+    let rollback = admin.update("db", "rollback=previous", |spec| spec).await;
+
+    assert!(refusal.to_string().contains("`swarm service scale db=1`"), "{refusal}");
+    allowed(rollback);
+}
+
+#[tokio::test]
 async fn stored_credentials_stay_with_their_repository() {
     let (world, deployer) = shop().await;
     grant(&world, "--registry r.test").await;

@@ -335,6 +335,33 @@ impl VolumeRecords<'_> {
         format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)
     }
 
+    /// Whether only one replica of a sticky service may write each copy of the volume.
+    pub(super) fn allows_one_replica(&self, volume: &Volume, spec: &ServiceSpec) -> bool {
+        match writers_label(&spec.labels) {
+            Some(writers) => writers == VolumeWriters::One,
+            // Each member needs its own files, also if a backup service writes the volume too.
+            None if MemberSettings::from_labels(&spec.labels).has_members() => true,
+            None => !self.has_equal_writer(volume, spec),
+        }
+    }
+
+    /// Whether another service writes the volume too, so that the specs ask for several writers.
+    fn has_equal_writer(&self, volume: &Volume, spec: &ServiceSpec) -> bool {
+        let is_labelled = |spec: &ServiceSpec| {
+            sticky_label(&spec.labels) == Some(true)
+                || volume.sticky_service.as_ref() == Some(&spec.name)
+        };
+
+        // A database with the label does not share its files because a helper without it mounts
+        // them.
+        let others = self.users.beside(&volume.name, spec);
+
+        others
+            .iter()
+            .filter(|user| user.is_writer && user.is_stored)
+            .any(|user| !is_labelled(spec) || is_labelled(user.spec))
+    }
+
     /// Whether `--compose` has tied a service of the copy to its node, which prevents a move.
     fn has_tied_user(&self, name: &str, node: NodeId) -> bool {
         let Some(copy) = self.get(name).and_then(|volume| volume.copies.get(&node)) else {
@@ -531,30 +558,7 @@ impl SlotRequest<'_, '_> {
             return false;
         }
 
-        match self.writers() {
-            Some(writers) => writers == VolumeWriters::One,
-            // Each member needs its own files, also if a backup service writes the volume too.
-            None if MemberSettings::from_labels(&spec.labels).has_members() => true,
-            None => !self.has_equal_writer(volume),
-        }
-    }
-
-    /// Whether another service writes the volume too, so that the specs ask for several writers.
-    fn has_equal_writer(&self, volume: &Volume) -> bool {
-        let spec = &self.owner.current.spec;
-        let is_labelled = |spec: &ServiceSpec| {
-            sticky_label(&spec.labels) == Some(true)
-                || volume.sticky_service.as_ref() == Some(&spec.name)
-        };
-
-        // A database with the label does not share its files because a helper without it mounts
-        // them.
-        let others = self.records.users.beside(&volume.name, spec);
-
-        others
-            .iter()
-            .filter(|user| user.is_writer && user.is_stored)
-            .any(|user| !is_labelled(spec) || is_labelled(user.spec))
+        self.records.allows_one_replica(volume, spec)
     }
 
     /// Finds the one node on which the slot has a copy of each volume that is not new.

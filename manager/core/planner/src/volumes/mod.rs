@@ -11,7 +11,7 @@
 //! until its data is back from a backup. `obstacle` lists why a task waits. `members` relates the
 //! copies of a service that replicates itself. `replaced_copies` tells a harmless leftover from a
 //! copy with writes that the current one lacks, and `unclaimed_writes` keeps a disposable or shared
-//! mount away from the latter.
+//! mount away from the latter. `shared_copies` guards the update that leaves a copy one writer.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes.
@@ -34,6 +34,7 @@ pub(crate) mod obstacle;
 pub(crate) mod queries;
 pub(crate) mod records;
 pub(crate) mod replaced_copies;
+mod shared_copies;
 pub(crate) mod stack_files;
 pub(crate) mod unclaimed_writes;
 pub(crate) mod upkeep;
@@ -62,6 +63,7 @@ pub use replaced_copies::{
     list_copies_to_confirm, newer_copies, record_replacement, require_known_age, require_not_older,
     start_copy_search, warn_of_cut_off_node,
 };
+pub use shared_copies::{SharedCopyError, check_shared_copies};
 pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
 pub use upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,

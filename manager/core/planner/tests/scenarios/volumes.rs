@@ -8,6 +8,7 @@ mod gaps;
 mod members;
 mod quorum;
 pub(crate) mod restores;
+mod shared_copies;
 
 use crate::networks;
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};
