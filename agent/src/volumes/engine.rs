@@ -113,10 +113,7 @@ impl swarm_volumes::Engine for VolumeHost {
 
         let paths = RequestedPaths::new(request);
         let containers = self.list_containers(ContainerListing::All, &[])?;
-        let (of_services, others): (Vec<_>, Vec<_>) = containers
-            .iter()
-            .filter(|container| !describe_user(container).is_task)
-            .partition(|container| is_of_project_service(container, &paths));
+        let (of_services, others) = partition_by_project(&containers, &paths);
 
         let mut mounts = Vec::new();
         for container in of_services {
@@ -299,15 +296,34 @@ fn find_file_id(source: &str) -> Option<FileId> {
     Some(FileId::of(&inode.metadata))
 }
 
-/// Whether `docker compose up` has created the container for the requested project. A container may
-/// inherit the label of the project from an image that Compose has built, but not `oneoff`.
-fn is_of_project_service(container: &Value, paths: &RequestedPaths<'_>) -> bool {
-    if compose_label(container, "oneoff") != Some("False") {
-        return false;
+/// Returns the containers of the project's services, and all others that are no tasks.
+///
+/// The folder leads to a project that had `-p`. It counts only if no container has the name of the
+/// project, because `-p prod` and `-p stage` may have run in one folder.
+fn partition_by_project<'c>(
+    containers: &'c [Value],
+    paths: &RequestedPaths<'_>,
+) -> (Vec<&'c Value>, Vec<&'c Value>) {
+    let candidates = containers.iter().filter(|container| !describe_user(container).is_task);
+
+    let (named, others): (Vec<_>, Vec<_>) = candidates.partition(|container| {
+        is_of_compose_service(container)
+            && compose_label(container, "project") == Some(paths.request.project.as_str())
+    });
+    if !named.is_empty() {
+        return (named, others);
     }
 
-    compose_label(container, "project") == Some(paths.request.project.as_str())
-        || compose_label(container, "project.working_dir").is_some_and(|dir| paths.is_folder(dir))
+    others.into_iter().partition(|container| {
+        let folder = compose_label(container, "project.working_dir");
+        is_of_compose_service(container) && folder.is_some_and(|folder| paths.is_folder(folder))
+    })
+}
+
+/// Whether `docker compose up` has created the container. A container may inherit the label of the
+/// project from an image that Compose has built, but not `oneoff`.
+fn is_of_compose_service(container: &Value) -> bool {
+    compose_label(container, "oneoff") == Some("False")
 }
 
 fn compose_label<'a>(container: &'a Value, name: &str) -> Option<&'a str> {
@@ -406,4 +422,35 @@ fn decode<T: DeserializeOwned>(value: Value) -> Result<T, VolumeError> {
 
 fn invalid_response() -> VolumeError {
     VolumeError::Refused("the response of the engine is invalid".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_folder_selects_containers_only_if_none_has_the_name_of_the_project() {
+        let containers =
+            [("prod", "False"), ("stage", "False"), ("app", "True")].map(|(project, oneoff)| {
+                json!({"Labels": {
+                    "com.docker.compose.project": project,
+                    "com.docker.compose.project.working_dir": "/srv/app",
+                    "com.docker.compose.oneoff": oneoff,
+                }})
+            });
+
+        for (project, own_count) in [("prod", 1), ("app", 2)] {
+            let request = SurveyRequest {
+                project: project.to_owned(),
+                folder: "/srv/app".to_owned(),
+                ..SurveyRequest::default()
+            };
+
+            let (own, others) = partition_by_project(&containers, &RequestedPaths::new(&request));
+
+            assert_eq!(own, Vec::from_iter(&containers[..own_count]), "{project}");
+            assert_eq!(others, Vec::from_iter(&containers[own_count..]), "{project}");
+        }
+    }
 }

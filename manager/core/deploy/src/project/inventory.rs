@@ -293,6 +293,16 @@ impl<'a> Inventory<'a> {
         nodes
     }
 
+    /// Whether `COMPOSE_PROJECT_NAME` or `name` gives the project another name than its folder does.
+    /// Compose drops most punctuation of a folder's name, so only letters and digits count.
+    pub(super) fn has_declared_name(&self) -> bool {
+        let folder = self.project.folder.rsplit('/').next().unwrap_or_default();
+        let simplify =
+            |name: &str| name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
+
+        !folder.is_empty() && simplify(folder) != simplify(&self.project.name)
+    }
+
     /// A template has no single source.
     pub(super) fn may_read(&self, source: &str) -> bool {
         if source.is_empty() || source.contains("{{") {

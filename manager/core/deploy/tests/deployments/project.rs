@@ -321,6 +321,27 @@ fn no_volume_starts_empty_beside_that_of_a_removed_project() {
 }
 
 #[test]
+fn a_declared_project_name_takes_no_volume_of_another_project() {
+    let mut fixture = with_standalone_writer("prod_data");
+    fixture.survey(3).mounts[0].service = "s0".into();
+    fixture.survey(3).mounts[0].has_running_writer = false;
+
+    for (name, folder, is_refused) in
+        [("test", "/app", true), ("prod", "/app", false), ("myapp", "/srv/My.App", false)]
+    {
+        let mut stack = fixture.parse("n3", "data");
+        let project = stack.project.as_mut().unwrap();
+        project.name = name.into();
+        project.folder = folder.into();
+
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+        assert_eq!(plan.errors.concat().contains("PROJECT_NAME=prod"), is_refused, "{plan:#?}");
+        assert_eq!(format!("{stack:?}").contains("prod_data"), !is_refused, "{name}");
+    }
+}
+
+#[test]
 fn a_later_deployment_keeps_the_data_from_anywhere_and_without_its_node() {
     let file = "./db; data; /srv";
     for first_host in ["n2", LAPTOP] {

@@ -37,6 +37,13 @@ impl<'a> FileSource<'a> {
             deployed
         } else {
             match self.judge_existing(&existing, &is_similar) {
+                // The operator has declared the project `test`, and Compose has run `-p prod` in
+                // this folder.
+                ExistingData::One(only)
+                    if only != of_compose && only != self.name && inventory.has_declared_name() =>
+                {
+                    return Err(self.other_project(only.strip_suffix(&suffix).unwrap_or(only), key));
+                }
                 // The first deployment after Compose.
                 ExistingData::One(only) => only,
                 // Both `blog_db` and `site_db` have files.
@@ -110,14 +117,18 @@ impl<'a> FileSource<'a> {
             if let Some(project) = project
                 && self.has_unclaimed_data(name)
             {
-                return Err(SourceError::OtherProject {
-                    project: project.to_owned(),
-                    key: key.to_owned(),
-                    name: self.name.to_owned(),
-                });
+                return Err(self.other_project(project, key));
             }
         }
 
         Ok(self.name)
+    }
+
+    fn other_project(&self, project: &str, key: &str) -> SourceError {
+        SourceError::OtherProject {
+            project: project.to_owned(),
+            key: key.to_owned(),
+            name: self.name.to_owned(),
+        }
     }
 }
