@@ -51,11 +51,11 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
     for &(node, mount) in &inventory.standalone_mounts {
         let source = mount.source.as_str();
         let mut specs = stack.services.iter().map(|service| &service.spec);
-        let Some(spec) = specs.find(|spec| {
-            expects_no_other_writer(spec, source) && may_use_copy(inventory, spec, source, node)
-        }) else {
-            continue;
-        };
+        let contested = specs.find_map(|spec| {
+            let claim = find_exclusive_claim(spec, source)?;
+            may_use_copy(inventory, spec, source, node).then_some((spec, claim))
+        });
+        let Some((spec, claim)) = contested else { continue };
         if inventory.is_mounted(source) {
             continue;
         }
@@ -71,21 +71,39 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
         };
         return Some(format!(
             "service {}: {conflict} (`docker ps --all --filter volume={source}` lists it there), \
-             or allow several writers with the label {WRITERS_LABEL}=many",
-            spec.name
+             or {}",
+            spec.name,
+            advise_sharing(claim, &host)
         ));
     }
 
     None
 }
 
-/// Whether the service writes `source`, and nothing in its spec says that others do so too.
-fn expects_no_other_writer(spec: &ServiceSpec, source: &str) -> bool {
+/// A shared mount has no home. A constraint keeps the tasks with a bind, but a volume would also
+/// lose its backups and its moves.
+fn advise_sharing(claim: DataClaim<'_>, host: &str) -> String {
+    let target = &claim.mount.target;
+    let consent = if claim.storage == Storage::Bind {
+        format!(
+            "set `{SHARED_LABEL}: {target}` under `deploy.labels`, and keep the service with its \
+             files by the constraint node.hostname=={host}"
+        )
+    } else {
+        format!("the label {WRITERS_LABEL}=many allows that for all mounts of the service")
+    };
+
+    format!("add `:ro` to the mount at {target}; if both must write, {consent}")
+}
+
+/// Returns the claim by which the service writes `source`, unless its spec says that others do so
+/// too.
+fn find_exclusive_claim<'a>(spec: &'a ServiceSpec, source: &str) -> Option<DataClaim<'a>> {
     if writers_label(&spec.labels) == Some(VolumeWriters::Many) {
-        return false;
+        return None;
     }
 
-    written_claims(spec).any(|claim| {
+    written_claims(spec).find(|claim| {
         let is_same_data = claim.source() == source || bound_path(claim.mount) == Some(source);
         let is_shared = declared_targets(&spec.labels, SHARED_LABEL)
             .any(|target| target == Path::new(&claim.mount.target));

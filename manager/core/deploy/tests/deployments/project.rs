@@ -243,6 +243,16 @@ fn any_container_that_writes_the_data_prevents_its_takeover() {
 }
 
 #[test]
+fn the_advice_for_a_written_bind_covers_one_mount_and_keeps_its_node() {
+    let fixture = with_standalone_writer("/srv");
+
+    fixture.expect(LAPTOP, "data /srv", "error add `:ro`");
+    fixture.expect(LAPTOP, "data /srv", "error `swarm.volume.shared: /1` under `deploy.labels`");
+    fixture.expect(LAPTOP, "data /srv", "error the constraint node.hostname==n3");
+    with_standalone_writer("app_data").expect(LAPTOP, "data", "error swarm.volume.writers=many");
+}
+
+#[test]
 fn a_container_may_write_beside_a_reader_or_with_consent() {
     let mut fixture = with_standalone_writer("/srv");
     fixture.expect(LAPTOP, "/srv:ro", "");
