@@ -719,6 +719,10 @@ impl Planner {
             loads.set_changed();
         }
 
+        if loads.affinities.update_data_nodes(state) {
+            loads.set_changed();
+        }
+
         if claim_nodes(state, waiting, templates, loads) {
             loads.affinities.groups().flatten().for_each(|id| dirty_set.mark_all_slots(*id));
             loads.set_changed();

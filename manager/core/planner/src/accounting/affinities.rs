@@ -4,7 +4,7 @@
 //! Invariant: a rule relates two services of one stack, or two without a stack. No label therefore
 //! reveals or blocks another stack.
 
-use crate::specs::template::Template;
+use crate::{specs::template::Template, volumes::records::VolumeRecords};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -27,6 +27,8 @@ pub(crate) struct Affinities {
     /// The node that the rivals of a service vacate, because they hold all nodes on which it could
     /// run.
     pub(crate) claims: BTreeMap<ServiceId, NodeId>,
+    /// The nodes with the data of each replicated service that has rivals.
+    data_nodes: BTreeMap<ServiceId, BTreeSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
@@ -121,7 +123,41 @@ impl Affinities {
         affinities.add_partners(&labels);
         affinities.share_rivals_in_cycles(&mut labels.never_with);
         affinities.add_rivals(&labels);
+        affinities.update_data_nodes(state);
         affinities
+    }
+
+    /// Returns whether they have changed.
+    pub(crate) fn update_data_nodes(&mut self, state: &State) -> bool {
+        let with_data = BTreeSet::from_iter(self.rules.values().flat_map(|rules| {
+            rules.never_with.iter().filter(|(_, rival)| !rival.is_stateless).map(|(id, _)| *id)
+        }));
+
+        let mut data_nodes = BTreeMap::new();
+        for service in with_data.into_iter().filter_map(|id| state.service(id)) {
+            if service.job.is_none() && !is_global(service) {
+                data_nodes.insert(service.id, VolumeRecords::new(state).data_nodes(service));
+            }
+        }
+
+        let former = std::mem::replace(&mut self.data_nodes, data_nodes);
+        former != self.data_nodes
+    }
+
+    /// Whether the data of `rival` keeps new tasks of `service` from the node.
+    ///
+    /// For example, `db` and `web` fail in a power cut. `web` must not take the node of the volume
+    /// before `db` is back, because it may be unable to leave.
+    pub(crate) fn is_reserved(&self, node: NodeId, rival: ServiceId, service: ServiceId) -> bool {
+        let has_data = |id| self.data_nodes.get(&id).is_some_and(|nodes| nodes.contains(&node));
+        // The orchestrator chooses the nodes of a global service.
+        let is_global = self
+            .rules(rival)
+            .and_then(|rules| rules.never_with.get(&service))
+            .is_some_and(|own| own.is_global);
+
+        // Two services with data on one node would keep each other out.
+        has_data(rival) && !has_data(service) && !is_global
     }
 
     pub(crate) fn rules(&self, service: ServiceId) -> Option<&AffinityRules> {

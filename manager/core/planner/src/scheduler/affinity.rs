@@ -27,10 +27,13 @@ pub(super) fn has_partners(service: ServiceId, node: &Node, loads: &Loads) -> bo
     })
 }
 
-/// A task that is being stopped still counts.
+/// A task that is being stopped still counts, and so does the data of a task that has yet to start.
 pub(super) fn has_rival(service: ServiceId, node: NodeId, loads: &Loads) -> bool {
-    let holds_node =
-        |id| loads.of_service_on(id, node).all > 0 || loads.affinities.has_claimed(id, node);
+    let holds_node = |id| {
+        loads.of_service_on(id, node).all > 0
+            || loads.affinities.has_claimed(id, node)
+            || loads.affinities.is_reserved(node, id, service)
+    };
     loads.affinities.rules(service).is_some_and(|rules| {
         rules.never_with.iter().any(|(id, rival)| !rival.is_displaced && holds_node(*id))
     })

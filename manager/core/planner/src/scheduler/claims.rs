@@ -99,7 +99,9 @@ pub(super) fn node_to_claim(
         let of_rival = |(id, fitting): &(ServiceId, Vec<NodeId>)| {
             let tasks = loads.of_service_on(*id, node).staying;
             let can_leave = tasks == 0 || fitting.iter().any(|other| *other != node);
-            (can_leave && !loads.affinities.has_claimed(*id, node)).then_some(tasks)
+            let keeps_node = loads.affinities.has_claimed(*id, node)
+                || loads.affinities.is_reserved(node, *id, service);
+            (can_leave && !keeps_node).then_some(tasks)
         };
         rivals.iter().map(of_rival).sum()
     };

@@ -121,6 +121,30 @@ impl<'a> VolumeRecords<'a> {
         self.state.volumes().volume_move(volume.move_id?)
     }
 
+    /// Returns the nodes that have the data of the service's desired tasks, or get it by a move or a
+    /// restore.
+    pub(crate) fn data_nodes(&self, service: &Service) -> BTreeSet<NodeId> {
+        let name = &service.current.spec.name;
+
+        let mut nodes = BTreeSet::new();
+        for task in self.state.tasks_of_service(service.id).filter(|task| is_desired(task)) {
+            let has_slot = |copy: &VolumeCopy| {
+                copy.slots.get(name).is_some_and(|slots| slots.contains(&task.slot))
+            };
+
+            let data = slot_data(self.state, task.spec, task.slot);
+            for volume in data.iter().filter_map(|name| self.get(name)) {
+                for (home, _) in volume.homes().filter(|(_, copy)| has_slot(copy)) {
+                    let parts = self.move_parts(volume).into_iter();
+                    nodes.extend(parts.filter(|part| part.source == home).map(|part| part.target));
+                    nodes.insert(home);
+                }
+            }
+        }
+
+        nodes
+    }
+
     /// Returns the parts of the volume's move that have this volume.
     pub(super) fn move_parts(&self, volume: &Volume) -> Vec<VolumeMove> {
         let mut parts = self.move_of(volume).map(|moving| moving.parts()).unwrap_or_default();

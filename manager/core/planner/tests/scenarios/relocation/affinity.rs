@@ -231,3 +231,26 @@ fn rivals_vacate_the_node_of_a_sticky_volume() {
         world.tasks("db")
     );
 }
+
+#[test]
+fn no_rival_takes_the_node_of_data_before_its_task_returns() {
+    let mut world = World::with_nodes(2).service_with("db", 1, |spec| {
+        mount(MountType::Volume, "data")(spec);
+        label(volumes::STICKY_LABEL, "true")(spec);
+    });
+    world.settle();
+    assert_eq!(world.spread("db"), [1, 0]);
+
+    world.report("db.1", TaskState::Failed);
+    world.update("db", constrain(&["node.labels.disk==ssd"]));
+    world = world.settled().service_with("web", 2, |spec| {
+        never_with("db")(spec);
+        label(restart::RESTART_LABEL, "in-place")(spec);
+    });
+    world.settle();
+    assert_eq!(world.running("db"), 0, "{}", world.tasks("db"));
+
+    world.label("n1", "disk", "ssd");
+    world.settle_for(10);
+    assert_eq!(["db", "web"].map(|name| world.spread(name)), [[1, 0], [0, 2]]);
+}
