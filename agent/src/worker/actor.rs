@@ -179,8 +179,12 @@ impl Actor {
                 progress.change_count = directive.change_count;
                 self.observed = Observation::Stale;
             }
-            if self.record.primary_pid.is_none() {
-                self.record.primary_pid = directive.role.primary().and_then(|primary| primary.pid);
+            if self.record.primary_pid.is_none()
+                && let Some(primary) = directive.role.primary()
+            {
+                let has_started = self.record.status.state >= TaskState::Running
+                    || self.observed.running().is_some();
+                self.record.primary_pid = primary.infer_joined_pid(has_started);
             }
 
             if let Some(running) = self.observed.running() {

@@ -23,6 +23,9 @@ use swarm_types::{
     CheckState, TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS,
 };
 
+/// No process has this id, so it stands for one that has ended.
+const ENDED_PID: i64 = 0;
+
 /// The role of a task, with the state of the other side.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum GroupRole {
@@ -41,6 +44,8 @@ pub(super) struct PrimaryState {
     /// yet.
     awaits_health: bool,
     restarts_in_place: bool,
+    /// A restart has begun, and the primary does not serve again yet.
+    is_restarting: bool,
     is_stopping: bool,
     pub(super) has_ended: bool,
 }
@@ -76,6 +81,7 @@ impl PrimaryState {
             pid,
             awaits_health: needs_health && !is_healthy,
             restarts_in_place: record.status.restarts.is_some(),
+            is_restarting: record.status.is_restarting(),
             is_stopping: goal >= TaskGoal::Stopped && !has_ended,
             has_ended,
         }
@@ -83,6 +89,12 @@ impl PrimaryState {
 
     pub(super) fn removed() -> Self {
         Self { has_ended: true, ..Self::default() }
+    }
+
+    /// Returns the process for a sidecar whose record names none. The record is new, or was lost.
+    pub(super) fn infer_joined_pid(&self, has_sidecar_started: bool) -> Option<i64> {
+        // The sidecar has outlived the former process, so it is in a dead namespace.
+        if has_sidecar_started && self.is_restarting { Some(ENDED_PID) } else { self.pid }
     }
 
     /// Each start of a container gives it a new namespace.

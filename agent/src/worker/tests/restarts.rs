@@ -269,6 +269,27 @@ async fn a_sidecar_rejoins_its_primary_before_that_serves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sidecar_rejoins_a_primary_that_crashed_while_the_records_were_lost() {
+    let primary = permitted(InPlace);
+    let restart = primary.restart.clone();
+    let sidecar = AssignedTask { primary: Some(primary.id), restart, ..task(2) };
+    let mut fixture = Fixture::with_running(&primary).await;
+    let tasks = [primary, sidecar];
+    fixture.assign(&tasks).await;
+    fixture.reaches(task(2).id, TaskState::Running).await;
+
+    fixture.restart(false).await;
+    fixture.crash();
+    fixture.engine.take_operations();
+    let recorded = tasks.map(|task| AssignedTask { recorded_state: TaskState::Running, ..task });
+    fixture.assign(&recorded).await;
+    fixture.settle().await;
+
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["start", "stop", "start"]);
+    assert_eq!(fixture.restarts(1).await, (1, 1, false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reboot_that_the_engine_takes_for_a_crash_needs_a_manager() {
     let web = permitted(InPlace);
     let mut fixture = Fixture::with_running(&web).await;
