@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 /// Each backup checks the owner itself, so the interval only delays a report.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(15 * 60);
-/// The interval until the target is claimed, and for [`RECOVERY_PERIOD`] after a recovery.
+/// The interval until the target is claimed, after a failed survey, and for [`RECOVERY_PERIOD`]
+/// after a recovery.
 const RECOVERY_SURVEY_INTERVAL: Duration = Duration::from_secs(30);
 /// A lost site that returns usually does so within this time.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -27,6 +28,8 @@ const SURVEYS_MAX: usize = 5;
 pub(in crate::controllers) struct TargetWatch {
     runner: Arc<dyn BackupRunner>,
     last_survey: Option<(SurveyScope, Instant)>,
+    /// A swarm that has stopped may still owe the owner its notice.
+    has_survey_failed: bool,
 }
 
 /// A change of either field makes a survey obsolete.
@@ -47,7 +50,7 @@ impl SurveyScope {
 
 impl TargetWatch {
     pub(in crate::controllers) fn new(runner: Arc<dyn BackupRunner>) -> Self {
-        Self { runner, last_survey: None }
+        Self { runner, last_survey: None, has_survey_failed: false }
     }
 }
 
@@ -60,7 +63,10 @@ impl Controller for TargetWatch {
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
         let state = store.state();
-        let Some(interval) = choose_interval(&state) else { return Ok(None) };
+        let Some(usual_interval) = choose_interval(&state) else { return Ok(None) };
+        let interval_after =
+            |has_failed| if has_failed { RECOVERY_SURVEY_INTERVAL } else { usual_interval };
+        let interval = interval_after(self.has_survey_failed);
 
         let scope = SurveyScope::of(&state);
         if let Some((last_scope, surveyed_at)) = self.last_survey
@@ -71,11 +77,14 @@ impl Controller for TargetWatch {
         }
 
         // The next backup reports a broken target as a problem.
-        if let Err(error) = reconcile_ownership(store, &*self.runner).await {
+        let result = reconcile_ownership(store, &*self.runner).await;
+        if let Err(error) = &result {
             tracing::info!(%error, "could not check which swarm owns the target of the backups");
         }
+
         self.last_survey = Some((scope, Instant::now()));
-        Ok(Some(interval))
+        self.has_survey_failed = result.is_err();
+        Ok(Some(interval_after(self.has_survey_failed)))
     }
 }
 
