@@ -55,6 +55,8 @@ const REPLICAS_QUOTA: u64 = 20;
 const FAULT_PHASES: usize = 3;
 /// Gives the deployer of the blog about 150 commands.
 const CALM_PHASE: Duration = Duration::from_secs(60);
+/// A deployment watches a task that has crashed for up to five minutes.
+const REST_TIMEOUT: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn check_all_features(
@@ -110,7 +112,7 @@ pub(super) fn check_all_features(
 
 fn wait_for_rest(world: &mut World) -> Result<(), String> {
     loop {
-        let rests = world.until(HEAL_TIMEOUT, "the stack does not come to rest", |world| {
+        let rests = world.until(REST_TIMEOUT, "the stack does not come to rest", |world| {
             describe_open_work(&world.newest).is_none() || is_database_locked_out(&world.newest)
         });
         rests.map_err(|what| {
