@@ -9,7 +9,7 @@ use super::{
     sources::SourceDrafts,
     steps::is_prune_due,
 };
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use swarm_state::{
     BackupRun, BackupRunKind, BackupSource, BackupSubject, Change, DataLocation, Object, Requester,
     State,
@@ -21,6 +21,8 @@ pub(super) const ENDED_RUNS_MAX: usize = 32;
 /// Bounds the size of a batch after an upgrade or a change of the retention. The next pass
 /// continues.
 const DATED_SOURCES_PER_PASS_MAX: usize = 32;
+/// A former leader's clock may have been this much ahead without harm.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct BackupPlan {
@@ -196,6 +198,11 @@ fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
 
     for run in backups.active_runs() {
         let mut next = (**run).clone();
+
+        // The oldest run goes first, so each new one would overtake a run from the future.
+        if run.started_at > now.after(CLOCK_SKEW_MAX) {
+            next.started_at = now;
+        }
 
         // The removal of a service during a run is no failure.
         let is_needed = |id| {

@@ -379,6 +379,19 @@ fn schedules_follow_labels_outages_and_a_clock_that_goes_back() {
 }
 
 #[test]
+fn a_run_from_a_clock_that_was_ahead_keeps_its_place_in_the_queue() {
+    let mut leader = Leader::new(database(), "last=1");
+    leader.work_after(DAY);
+    leader.request("data").expect("the backups are enabled");
+
+    leader.world.set_clock_back(7200);
+    leader.steps();
+
+    let last_start = leader.world.state.backups().active_runs().map(|run| run.started_at).max();
+    assert_eq!(last_start, Some(leader.world.now));
+}
+
+#[test]
 fn retention_keeps_the_last_snapshot_of_each_period_and_outlived_strays_go() {
     let mut leader = Leader::new(database(), "daily=2,weekly=3,monthly=2");
     leader.world.now = Timestamp::parse("2100-01-24T00:00:00Z").unwrap();
