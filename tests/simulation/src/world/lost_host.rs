@@ -52,7 +52,12 @@ pub(super) fn check_loss_and_return(world: &mut World) -> Result<(), String> {
 
     for name in world.volumes.list_newer_copies(node) {
         require_newer_copy(&world.newest, &name, node)?;
-        require_refusal(world, &format!("/swarm/volumes/{name}/move?to={node}"), "newer copy")?;
+
+        // A service without the label may have left copies on other nodes.
+        let source = world.volumes.last_written_node(&name);
+        let from = source.map(|source| format!("&from={source}")).unwrap_or_default();
+        let path = format!("/swarm/volumes/{name}/move?to={node}{from}");
+        require_refusal(world, &path, "newer copy")?;
     }
     settle_project(world, host_index)
 }
