@@ -27,7 +27,7 @@ pub(crate) struct Affinities {
     /// The node that the rivals of a service vacate, because they hold all nodes on which it could
     /// run.
     pub(crate) claims: BTreeMap<ServiceId, NodeId>,
-    /// The nodes with the data of each replicated service that has rivals.
+    /// The nodes that each replicated service with rivals awaits for its data.
     data_nodes: BTreeMap<ServiceId, BTreeSet<NodeId>>,
 }
 
@@ -129,15 +129,22 @@ impl Affinities {
 
     /// Returns whether they have changed.
     pub(crate) fn update_data_nodes(&mut self, state: &State) -> bool {
-        let with_data = BTreeSet::from_iter(self.rules.values().flat_map(|rules| {
-            rules.never_with.iter().filter(|(_, rival)| !rival.is_stateless).map(|(id, _)| *id)
-        }));
+        let rivals = self.rules.values().flat_map(|rules| &rules.never_with);
+        let with_data = BTreeMap::from_iter(
+            rivals.filter(|(_, rival)| !rival.is_stateless && !rival.is_global),
+        );
 
+        let records = VolumeRecords::new(state);
         let mut data_nodes = BTreeMap::new();
-        for service in with_data.into_iter().filter_map(|id| state.service(id)) {
-            if service.job.is_none() && !is_global(service) {
-                data_nodes.insert(service.id, VolumeRecords::new(state).data_nodes(service));
-            }
+        for (id, rival) in with_data {
+            let Some(service) = state.service(*id).filter(|service| service.job.is_none()) else {
+                continue;
+            };
+
+            // A node that the constraints exclude must stay open, or no rival could make room.
+            let mut nodes = records.awaited_nodes(service);
+            nodes.retain(|id| state.node(*id).is_some_and(|node| rival.template.fits(node)));
+            data_nodes.insert(*id, nodes);
         }
 
         let former = std::mem::replace(&mut self.data_nodes, data_nodes);
@@ -156,7 +163,7 @@ impl Affinities {
             .and_then(|rules| rules.never_with.get(&service))
             .is_some_and(|own| own.is_global);
 
-        // Two services with data on one node would keep each other out.
+        // Two services that await one node would keep each other out.
         has_data(rival) && !has_data(service) && !is_global
     }
 

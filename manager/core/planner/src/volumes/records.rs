@@ -121,20 +121,23 @@ impl<'a> VolumeRecords<'a> {
         self.state.volumes().volume_move(volume.move_id?)
     }
 
-    /// Returns the nodes that have the data of the service's desired tasks, or get it by a move or a
-    /// restore.
-    pub(crate) fn data_nodes(&self, service: &Service) -> BTreeSet<NodeId> {
-        let name = &service.current.spec.name;
+    /// Returns the nodes with sticky data for which a slot of the service waits, and the targets of
+    /// its moves and restores.
+    pub(crate) fn awaited_nodes(&self, service: &Service) -> BTreeSet<NodeId> {
+        let spec = &service.current.spec;
 
         let mut nodes = BTreeSet::new();
         for task in self.state.tasks_of_service(service.id).filter(|task| is_desired(task)) {
-            let has_slot = |copy: &VolumeCopy| {
-                copy.slots.get(name).is_some_and(|slots| slots.contains(&task.slot))
-            };
+            for name in slot_data(self.state, task.spec, task.slot) {
+                let Some(volume) = self.get(&name) else { continue };
 
-            let data = slot_data(self.state, task.spec, task.slot);
-            for volume in data.iter().filter_map(|name| self.get(name)) {
-                for (home, _) in volume.homes().filter(|(_, copy)| has_slot(copy)) {
+                let is_settled = is_on_node(task) && volume.move_id.is_none();
+                if is_settled || !self.is_sticky_data(&name, spec) {
+                    continue;
+                }
+
+                let homes = volume.homes().filter(|(_, copy)| copy.has_slot(&spec.name, task.slot));
+                for (home, _) in homes {
                     let parts = self.move_parts(volume).into_iter();
                     nodes.extend(parts.filter(|part| part.source == home).map(|part| part.target));
                     nodes.insert(home);

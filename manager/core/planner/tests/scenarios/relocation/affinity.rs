@@ -1,5 +1,5 @@
 use super::*;
-use crate::world::constrain;
+use crate::world::{constrain, reserve_memory};
 use swarm_planner::{
     scheduler::{DrainOutcome, preview_drain, preview_placement},
     waiting::waiting_reason,
@@ -241,8 +241,9 @@ fn no_rival_takes_the_node_of_data_before_its_task_returns() {
     world.settle();
     assert_eq!(world.spread("db"), [1, 0]);
 
+    // The node has no room for the successor of the database.
     world.report("db.1", TaskState::Failed);
-    world.update("db", constrain(&["node.labels.disk==ssd"]));
+    world.update("db", reserve_memory(1 << 50));
     world = world.settled().service_with("web", 2, |spec| {
         never_with("db")(spec);
         label(restart::RESTART_LABEL, "in-place")(spec);
@@ -250,7 +251,24 @@ fn no_rival_takes_the_node_of_data_before_its_task_returns() {
     world.settle();
     assert_eq!(world.running("db"), 0, "{}", world.tasks("db"));
 
-    world.label("n1", "disk", "ssd");
+    world.update("db", reserve_memory(0));
     world.settle_for(10);
     assert_eq!(["db", "web"].map(|name| world.spread(name)), [[1, 0], [0, 2]]);
+}
+
+#[test]
+fn a_rival_may_take_the_node_of_data_that_its_task_must_leave() {
+    let mut world = World::with_nodes(2);
+    world.label("n1", "db", "1");
+    world = world.service_with("db", 1, |spec| {
+        mount(MountType::Volume, "data")(spec);
+        constrain(&["node.labels.db==1"])(spec);
+    });
+    world = world.settled().service_with("web", 1, never_with("db")).settled();
+
+    world.label("n1", "db", "0");
+    world.label("n2", "db", "1");
+    world.settle_for(20);
+
+    assert_eq!(["db", "web"].map(|name| world.spread(name)), [[0, 1], [1, 0]]);
 }
