@@ -7,7 +7,7 @@ use serde_json::json;
 use std::sync::Arc;
 use swarm_access::{Principal, View};
 use swarm_deploy::*;
-use swarm_state::{Batch, Change, Object, State};
+use swarm_state::{Batch, Change, CopyState, Object, State, Volume, VolumeCopy};
 use swarm_types::{access::UserRole, deploy::*, *};
 
 const LAPTOP: &str = "laptop";
@@ -615,6 +615,25 @@ fn a_stack_does_not_begin_to_write_its_own_volume_beside_another_stack() {
     // The stack already mounts the volume.
     fixture.store(&deployed);
     fixture.expect("n1", "data", "");
+}
+
+#[test]
+fn no_refusal_advises_to_forget_what_another_stack_writes() {
+    let mut fixture = Fixture::with_data(&[(3, "prod_data")]);
+    let host = fixture.view.state.node(node(3)).unwrap();
+    let mut copy = VolumeCopy::new(host, CopyState::InUse, Timestamp::default());
+    copy.slots.insert("shop_s0".into(), [1].into());
+    let record = Volume {
+        stack: "shop".into(),
+        copies: [(node(3), copy)].into_iter().collect(),
+        ..Volume::new("prod_data")
+    };
+    fixture.apply(vec![Change::create(Object::Volume(Arc::new(record)))]);
+    fixture.expect("n1", "data", "error `swarm volume forget prod_data`");
+
+    store_other_writer(&mut fixture, "prod_data");
+
+    fixture.expect("n1", "data", "error another stack has taken prod_data");
 }
 
 #[test]

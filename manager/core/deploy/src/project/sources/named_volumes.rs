@@ -48,6 +48,10 @@ impl<'a> FileSource<'a> {
                 ExistingData::One(only) => only,
                 // Both `blog_db` and `site_db` have files.
                 ExistingData::Several(one, other) => return Err(self.ambiguous(one, other)),
+                // `swarm volume forget` would take the data from the stack that has it now.
+                ExistingData::LeftBehind(name) if inventory.has_other_writer(name) => {
+                    return Err(SourceError::Taken(name.to_owned()));
+                }
                 // The stack had `blog_db` before `stack rm`, and the project has another name now.
                 ExistingData::LeftBehind(name) => return Err(self.left_behind(name)),
                 ExistingData::Absent => self.choose_new_volume(key)?,
