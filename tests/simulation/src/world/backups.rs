@@ -9,6 +9,9 @@ use swarm_types::{
     backups::{BackupKey, BackupTarget},
 };
 
+/// Four backups must succeed, although the queue is never empty and a fifth of the transfers fail.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Bypasses the API, which would contact a real target.
 pub(super) fn enable(world: &mut World) -> Result<(), String> {
     let is_enabled = |world: &World| world.newest.backups().settings().is_some();
@@ -57,8 +60,8 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
 /// its repository through all moves.
 pub(super) fn check_recovery(world: &mut World, volume: &str) -> Result<(), String> {
     let before = world.newest.backups().clone();
-    let deadline = Timestamp::from_system(SystemTime::now() + HEAL_TIMEOUT);
-    let result = world.until(HEAL_TIMEOUT, "the backups do not recover", |world| {
+    let deadline = Timestamp::from_system(SystemTime::now() + RECOVERY_TIMEOUT);
+    let result = world.until(RECOVERY_TIMEOUT, "the backups do not recover", |world| {
         let sources = Vec::from_iter(
             world
                 .newest
