@@ -97,27 +97,32 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
             .with(filter)
             .init();
     }
+
     swarm_store::blocking::enable_inline();
     // tokio would otherwise swallow the panic of a spawned loop.
     std::panic::set_hook(Box::new(move |panic| {
         println!("seed {seed} failed: {panic}\nafter\n  {}", world::last_event());
         std::process::exit(1);
     }));
+
     // Holds snapshots and keys. They need no real durability, so prefer tmpfs.
     let memory = std::path::Path::new("/dev/shm");
     let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let dir = dir.expect("a temporary directory");
     let path = dir.path().to_owned();
+
     std::thread::spawn(move || {
         wait_for_hang();
         println!("seed {seed} failed: it hangs; the last event was\n  {}", world::last_event());
         std::process::exit(1);
     });
+
     system::enter(seed);
     let world =
         std::thread::Builder::new().stack_size(16 << 20).spawn(move || run_world(seed, bug, &path));
     let result = world.expect("a thread starts").join().expect("a panic ends the process");
     drop(dir);
+
     match result {
         Ok(report) => {
             println!("seed {seed}: {report}");

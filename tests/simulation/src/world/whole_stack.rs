@@ -83,9 +83,11 @@ pub(super) fn check_all_features(
             tokio::time::sleep(Duration::from_millis(rand::random_range(20..400))).await;
         }
     });
+
     world.until(HEAL_TIMEOUT, "the stack has written no data", has_data)?;
     before_faults(world)?;
     start_tx.send(()).expect("the deployer waits");
+
     world.clients.spawn(super::deployer::run_clients(
         client::connector(&world.net, "wiki"),
         Arc::clone(&world.operator.heal),
@@ -94,6 +96,7 @@ pub(super) fn check_all_features(
         client::connector(&world.net, "blog"),
         Arc::clone(&world.operator.heal),
     ));
+
     for _ in 0..FAULT_PHASES {
         let nano_cpus = [10_000_000, 2_000_000_000][world.rng.below(2)];
         world
@@ -106,6 +109,7 @@ pub(super) fn check_all_features(
         world.inject_faults()?;
         world.end_faults();
     }
+
     world.heal()?;
     wait_for_rest(world)
 }
@@ -304,6 +308,7 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
         return None;
     };
     post("/networks/create", json!({ "Name": MEMBER_NETWORK, "Driver": "overlay" })).await?;
+
     let databases = format!("{DATABASE},{RENAMED_DATABASE}");
     for (name, count, mut labels) in [
         (WEB, 2, json!({ "swarm.canary": "1", "swarm.canary.auto": "2s" })),
@@ -330,6 +335,7 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
             "Placement": { "Constraints": [format!("node.id!={}", node_id(intruder::HOST_INDEX))] },
         });
         let mut spec = json!({ "Name": name, "Labels": labels, "TaskTemplate": template, "Mode": { "ReplicatedJob": {} } });
+
         if name != JOB {
             let policy = json!({ "Parallelism": 1, "FailureAction": "continue", "Monitor": 500_000_000, "Delay": 200_000_000 });
             spec["Mode"] = json!({ "Replicated": { "Replicas": count } });
@@ -339,6 +345,7 @@ async fn create_stack(connector: &Connector, to: &str) -> Option<()> {
         if name == MEMBERS {
             members::make_members(&mut spec);
         }
+
         let container = &mut spec["TaskTemplate"]["ContainerSpec"];
         if matches!(name, DATABASE | UNLABELLED) {
             let volume = if name == DATABASE { STICKY_VOLUME } else { UNLABELLED_VOLUME };
@@ -378,11 +385,13 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
             .filter(|(status, _)| *status == 200)
             .map(|(_, body)| body)
     };
+
     let name = [WEB, API, DATABASE, UNLABELLED, SINGLETON, MEMBERS][rand::random_range(0..6)];
     let service = match get(format!("/services/{name}")).await {
         None if name == DATABASE => get(format!("/services/{RENAMED_DATABASE}")).await?,
         service => service?,
     };
+
     let update = format!(
         "/services/{}/update?version={}",
         service["ID"].as_str()?,
@@ -392,6 +401,7 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
     let mut changed = spec.clone();
     changed["TaskTemplate"]["ContainerSpec"]["Image"] =
         json!(format!("x:{}", rand::random::<u32>()));
+
     let (path, body) = match rand::random_range(0..17) {
         0 => (update, changed),
         1 => (update + "&rollback=previous", spec),
@@ -455,6 +465,7 @@ async fn send_command(connector: &Connector, to: &str) -> Option<()> {
         }
         _ => ("/swarm/rebalance".to_owned(), json!({})),
     };
+
     let (status, response) = call(connector, to, "POST", &path, Some(body)).await?;
     tracing::debug!(path, status, %response, "the deployer has sent a command");
     Some(())
