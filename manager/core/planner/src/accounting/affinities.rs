@@ -127,7 +127,8 @@ impl Affinities {
         affinities
     }
 
-    /// Returns whether they have changed.
+    /// Derives the reserved nodes anew. Returns whether they have changed, because a waiting task
+    /// may then fit.
     pub(crate) fn update_data_nodes(&mut self, state: &State) -> bool {
         let rivals = self.rules.values().flat_map(|rules| &rules.never_with);
         let with_data = BTreeMap::from_iter(
