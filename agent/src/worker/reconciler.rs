@@ -426,10 +426,12 @@ impl Reconciler {
                     directive.pre_stop.clone_from(&task.pre_stop);
                 });
             }
-            if let Some(entry) = self.tasks.get_mut(&id)
-                && entry.update_probe(Some(task), &self.context)
-            {
-                self.report_again(id);
+            if let Some(entry) = self.tasks.get_mut(&id) {
+                let has_other_health = entry.update_recorded_check(task);
+                let has_other_role = entry.update_probe(Some(task), &self.context);
+                if has_other_health || has_other_role {
+                    self.report_again(id);
+                }
             }
             self.update_goal(id, TaskGoal::from_desired(desired), recorded);
         }

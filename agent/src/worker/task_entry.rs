@@ -9,8 +9,8 @@ use super::{
 };
 use crate::executor::{ContainerId, Executor, RunningStatus};
 use futures_util::FutureExt as _;
-use std::sync::Arc;
-use swarm_protocol::AssignedTask;
+use std::{sync::Arc, time::Duration};
+use swarm_protocol::{AssignedTask, RecordedCheck};
 use swarm_types::{SharedSpec, TaskId, TaskState, TaskStatus};
 use tokio::{
     sync::watch,
@@ -61,6 +61,7 @@ pub(super) struct TaskEntry {
     pub(super) reporting: Reporting,
     pub(super) actor: Option<LoopId>,
     pub(super) probe: RoleProbe,
+    recorded_check: Option<RecordedCheck>,
     watched_pid: Option<i64>,
     /// The process whose exit the kernel has reported.
     pub(super) exited_pid: Option<i64>,
@@ -99,6 +100,7 @@ impl TaskEntry {
             running_tx: watch::Sender::default(),
             runs_tx: watch::Sender::new(ContainerRuns::of(&record)),
             probe: RoleProbe::new(&record.status),
+            recorded_check: template.as_ref().and_then(|(task, _)| task.recorded_check),
             record,
             template,
             reporting: Reporting::Due,
@@ -117,7 +119,32 @@ impl TaskEntry {
             container.has_exited |= self.exited_pid == Some(container.pid);
         }
         status.claimed_role = self.probe.claimed_role();
+
+        // The clock may have been set back since the stored report. An exit keeps its time, by
+        // which the managers confirm it.
+        if let Some(outdated) = self.outdated_check()
+            && !status.has_exited()
+        {
+            let earliest = outdated.reported_at.after(Duration::from_nanos(1));
+            status.timestamp = status.timestamp.max(earliest);
+        }
         status
+    }
+
+    /// Must follow each change of the task's assignment. Returns whether the managers have another
+    /// health than the task has now.
+    pub(super) fn update_recorded_check(&mut self, assigned: &AssignedTask) -> bool {
+        self.recorded_check = assigned.recorded_check;
+        self.outdated_check().is_some()
+    }
+
+    fn outdated_check(&self) -> Option<RecordedCheck> {
+        let status = &self.record.status;
+        if status.state != TaskState::Running {
+            return None;
+        }
+
+        self.recorded_check.filter(|recorded| recorded.state != status.check)
     }
 
     /// Must follow each change of the task's assignment or status. Returns whether the managers

@@ -1,7 +1,12 @@
 //! Tests the tasks that a failed health check does not stop.
 
 use super::*;
-use swarm_types::CheckState::{self, Failing, Pending};
+use std::time::SystemTime;
+use swarm_protocol::RecordedCheck;
+use swarm_types::{
+    CheckState::{self, Failing, Pending},
+    Timestamp,
+};
 
 async fn start_kept_task() -> Fixture {
     let mut fixture = Fixture::new().await;
@@ -33,6 +38,30 @@ async fn a_kept_task_outlives_failed_checks_a_freeze_and_a_restart_of_the_agent(
     assert_eq!(report_after(&fixture, Health::Healthy).await, None);
     assert_eq!(report_after(&fixture, Health::Starting).await, None);
     assert!(fixture.engine.take_operations().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovery_is_dated_after_a_stored_report_from_the_future() {
+    for keeps_records in [true, false] {
+        let mut fixture = start_kept_task().await;
+        report_after(&fixture, Health::Healthy).await;
+        fixture.restart(keeps_records).await;
+        fixture.worker.acknowledge(&fixture.worker.unreported().await).await;
+
+        let reported_at =
+            Timestamp::from_system(SystemTime::now() + Duration::from_secs(30 * 86_400));
+        let assigned = AssignedTask {
+            keeps_unhealthy: true,
+            recorded_state: TaskState::Running,
+            recorded_check: Some(RecordedCheck { state: Some(Pending), reported_at }),
+            ..task(1)
+        };
+        fixture.assign(&[assigned]).await;
+
+        let status = fixture.reaches(task(1).id, TaskState::Running).await;
+        assert_eq!(status.check, None);
+        assert!(status.timestamp > reported_at, "{status:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -161,6 +161,7 @@ mod tests {
             is_job: false,
             awaits_healthy_primary: false,
             keeps_unhealthy: false,
+            recorded_check: None,
             restart: None,
             probe: None,
             pre_stop: None,

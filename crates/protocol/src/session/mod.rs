@@ -13,9 +13,9 @@ use std::{
 };
 pub use swarm_types::SharedSpec;
 use swarm_types::{
-    Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription, NodeDiagnosis, NodeId,
-    PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, Role, Secret, SecretId, SessionId,
-    SpecId, TaskId, TaskState, TaskStatus, Timestamp,
+    CheckState, Config, ConfigId, GenericResource, Nanos, NetworkId, NodeDescription,
+    NodeDiagnosis, NodeId, PayloadSpec, PayloadVersionId, RegistryAuth, RemoteManager, Role,
+    Secret, SecretId, SessionId, SpecId, TaskId, TaskState, TaskStatus, Timestamp,
     access::PlainVolumes,
     claims::{ClaimedCopy, CopyReport},
     hooks::StopHook,
@@ -422,6 +422,9 @@ pub struct AssignedTask {
     /// A failed health check is reported, and stops nothing.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub keeps_unhealthy: bool,
+    /// Set for a running task whose health the agent reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_check: Option<RecordedCheck>,
     /// Without a permit, each exit of the container ends the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPermit>,
@@ -429,6 +432,17 @@ pub struct AssignedTask {
     pub probe: Option<Box<AssignedProbe>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pre_stop: Option<Arc<AssignedHooks>>,
+}
+
+/// The health in the stored status of a task. The leader takes an older report of another health
+/// for a late one of an earlier session. So an agent whose clock was set back must date its report
+/// after this one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedCheck {
+    /// `None` while the check passes.
+    pub state: Option<CheckState>,
+    /// The time of the status, by the clock that the agent had then.
+    pub reported_at: Timestamp,
 }
 
 /// The hooks of `swarm.pre-stop`.

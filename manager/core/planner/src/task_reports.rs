@@ -128,7 +128,7 @@ fn record(
 fn is_overtaken(reported: &TaskStatus, stored: &TaskStatus) -> bool {
     let position = |status: &TaskStatus| (status.restart_count(), !status.is_restarting());
 
-    // The agent dates each change of the health after its previous status.
+    // The agent dates each change of the health after the stored status, which its assignment has.
     if position(reported) == position(stored) && reported.check != stored.check {
         return reported.timestamp < stored.timestamp && !reported.has_exited();
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
     AssignedHooks, AssignedProbe, AssignedTask, Assignment, EndpointsRemoved, Generation,
-    NodeConfig, PayloadDelta, restriction::Restriction,
+    NodeConfig, PayloadDelta, RecordedCheck, restriction::Restriction,
 };
 use swarm_state::{State, Task};
 use swarm_types::{
@@ -68,6 +68,7 @@ struct SentTask {
     has_ended: bool,
     slot_volumes: Option<Box<SlotVolumes>>,
     keeps_unhealthy: bool,
+    recorded_check: Option<RecordedCheck>,
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
     probe: Option<Box<AssignedProbe>>,
@@ -82,6 +83,7 @@ impl SentTask {
             has_ended: task.recorded_state.is_terminal(),
             slot_volumes: task.slot_volumes.clone(),
             keeps_unhealthy: task.keeps_unhealthy,
+            recorded_check: task.recorded_check,
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
             probe: task.probe.clone(),
@@ -441,6 +443,7 @@ fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask
         is_job: task.job_iteration.is_some(),
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
         keeps_unhealthy: keeps_unhealthy(state, task),
+        recorded_check: recorded_check(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
         probe: assigned_probe(state, task),
         pre_stop: assigned_hooks(state, task, sent),
@@ -450,6 +453,17 @@ fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask
 /// Reads the service as it is now, so that a new label replaces no task.
 fn keeps_unhealthy(state: &State, task: &Task) -> bool {
     state.task_owner_labels(task).map(UnhealthyPolicy::from_labels) == Some(UnhealthyPolicy::Keep)
+}
+
+fn recorded_check(state: &State, task: &Task) -> Option<RecordedCheck> {
+    let status = &task.status;
+    // A task that has lost the label still reports its recovery.
+    let is_followed = keeps_unhealthy(state, task) || status.check.is_some();
+    if status.state != TaskState::Running || !is_followed {
+        return None;
+    }
+
+    Some(RecordedCheck { state: status.check, reported_at: status.timestamp })
 }
 
 fn assigned_probe(state: &State, task: &Task) -> Option<Box<AssignedProbe>> {
