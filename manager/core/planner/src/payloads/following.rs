@@ -50,7 +50,7 @@ pub fn plan_payloads(state: &State, now: Timestamp, ids: &mut dyn IdSource) -> P
             // A start far in the future comes from a wrong clock.
             Some((stack, since)) if since.since(now) < QUIET_PERIOD => {
                 let last_write =
-                    *last_writes.entry(stack).or_insert_with(|| last_write(state, stack));
+                    *last_writes.entry(stack).or_insert_with(|| last_write(state, stack, now));
                 last_write.max(since).after(QUIET_PERIOD).min(since.after(HOLD_MAX))
             }
             _ => now,
@@ -91,7 +91,9 @@ fn hold_of<'a>(
     Some((stack, details.held_since?))
 }
 
-fn last_write(state: &State, stack: &str) -> Timestamp {
+/// Ignores a time far in the future. A leader with a fast clock has written it, and the stack would
+/// never be quiet again.
+fn last_write(state: &State, stack: &str, now: Timestamp) -> Timestamp {
     let times = state.stack_objects(stack).filter_map(|object| match object {
         // Each run changes `updated_at`.
         Object::Service(service) if service.schedule.is_some() => Some(service.revision.created_at),
@@ -100,7 +102,7 @@ fn last_write(state: &State, stack: &str) -> Timestamp {
         Object::Config(config) => Some(config.updated_at),
         _ => None,
     });
-    times.max().unwrap_or_default()
+    times.filter(|at| at.since(now) < QUIET_PERIOD).max().unwrap_or_default()
 }
 
 fn follow_versions(

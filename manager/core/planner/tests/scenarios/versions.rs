@@ -137,6 +137,20 @@ fn a_failed_version_is_not_tried_again_and_is_no_target_of_a_rollback() {
 }
 
 #[test]
+fn a_write_under_a_fast_clock_does_not_extend_a_hold() {
+    const DAY: i64 = 86_400;
+    let mut world = world_with(|_| {});
+    world.set_clock_back(-DAY);
+    world.update("other", |_| {});
+    world.set_clock_back(DAY);
+
+    publish(&mut world, true);
+    world.elect_leader_after(130);
+
+    assert_eq!(settled_versions(&mut world), [2, 2]);
+}
+
+#[test]
 fn a_slow_docker_stack_deploy_rolls_once_and_an_abandoned_one_is_finished() {
     let mut world = world_with(|_| {});
     publish(&mut world, true);
