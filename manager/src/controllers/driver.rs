@@ -3,13 +3,14 @@
 //! Invariants:
 //! - A controller is built anew for each term and dropped at its end, with its pass and its jobs. A
 //!   dropped proposal may still commit.
+//! - The first state that a controller reads has all proposals of its predecessor that ever commit.
 //! - No controller runs in a cluster that a newer epoch has replaced, because the nodes may run the
 //!   tasks of that epoch.
 
 use std::{sync::Arc, time::Duration};
 use swarm_monitoring::ControllerFailures;
 use swarm_state::{Cluster, Event};
-use swarm_store::{Committed, Leadership, Store};
+use swarm_store::{Committed, Leadership, Store, barrier::TermBarrier};
 use swarm_types::{Backoff, Timestamp};
 use tokio::{
     sync::broadcast::{
@@ -61,9 +62,6 @@ pub(crate) struct LeaderTerm {
     /// from here at the earliest.
     pub(crate) since: Timestamp,
     pub(crate) started_at: Instant,
-    /// This leader has briefly lost its quorum and kept its term, so its earlier proposals may
-    /// still commit.
-    pub(crate) is_resumed: bool,
 }
 
 /// Runs until the store stops.
@@ -77,7 +75,7 @@ pub(crate) async fn drive<C: Controller>(
     };
     let mut leadership_rx = store.leadership();
     let mut cluster_rx = store.watch_cluster();
-    let mut previous = None;
+    let mut barrier = TermBarrier::default();
 
     while cluster_rx.wait_for(|cluster| !is_superseded(cluster)).await.is_ok() {
         let Ok(own) = leadership_rx.wait_for(Leadership::is_own).await.map(|own| own.clone())
@@ -85,12 +83,14 @@ pub(crate) async fn drive<C: Controller>(
             return;
         };
 
-        let is_resumed = previous.replace(own.clone()).as_ref() == Some(&own);
-        let term = LeaderTerm {
-            store: store.clone(),
-            since: crate::now(),
-            started_at: Instant::now(),
-            is_resumed,
+        let run = async {
+            barrier.wait(&store, &own).await;
+            let term = LeaderTerm {
+                store: store.clone(),
+                since: crate::now(),
+                started_at: Instant::now(),
+            };
+            run_term(term, &failures, &new_controller).await;
         };
 
         tokio::select! {
@@ -101,7 +101,7 @@ pub(crate) async fn drive<C: Controller>(
                 }
             }
             _ = async { cluster_rx.wait_for(is_superseded).await.is_ok() } => {}
-            () = run_term(term, &failures, &new_controller) => return,
+            () = run => return,
         }
 
         failures.send_if_modified(|failures| failures.remove(C::NAME).is_some());
@@ -306,6 +306,28 @@ mod tests {
         assert_eq!(passes_within(2 * IDLE_MAX).await.len(), 0);
         leadership_tx.send_replace(Leadership::Local { term: 2 });
         assert_eq!(passes_within(IDLE_MAX + SECOND).await, [0, 600]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_resumes_its_term_builds_a_controller_after_a_barrier() {
+        let (store, _log, leadership_tx) = LocalLog::store(State::default());
+        let (index_tx, index_rx) = watch::channel(0);
+        tokio::spawn(drive(store, Default::default(), move |term| {
+            index_tx.send_replace(term.store.state().applied());
+            Recorder { passes: Arc::default(), failures: 0 }
+        }));
+
+        for (next, barriers) in [
+            (Leadership::Local { term: 1 }, 0),
+            (Leadership::None, 0),
+            (Leadership::Local { term: 1 }, 1),
+            (Leadership::Local { term: 2 }, 1),
+        ] {
+            leadership_tx.send_replace(next);
+            sleep(SECOND).await;
+
+            assert_eq!(*index_rx.borrow(), barriers);
+        }
     }
 
     #[tokio::test(start_paused = true)]

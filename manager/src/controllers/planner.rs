@@ -5,13 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use swarm_access::user_data::USER_DATA_ADMISSION;
 use swarm_metrics::{Counter, Histogram, duration_histogram};
 use swarm_planner::{Planner, waiting::count_restarts};
-use swarm_state::{Batch, Event, Object, State};
-use swarm_store::{Committed, ProposeError, Store};
+use swarm_state::{Event, Object, State};
+use swarm_store::{Committed, ProposeError, barrier::commit_barrier};
 use swarm_types::{Actor, ServiceId, Timestamp};
 use tokio::{sync::watch, time::Instant};
 
-/// The delay between two attempts to commit an empty batch.
-const BARRIER_RETRY: Duration = Duration::from_millis(200);
 /// The time between two plans that the disk has no space for.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// After this many consecutive conflicts a pass counts as failed, so that an invalid plan cannot
@@ -65,7 +63,6 @@ pub(super) struct PlannerController {
     /// The state that the cache reflects.
     state: State,
     leader_since: Timestamp,
-    needs_barrier: bool,
     is_disk_full: bool,
     conflicts: u32,
 }
@@ -83,7 +80,6 @@ impl PlannerController {
             planner,
             state,
             leader_since: term.since,
-            needs_barrier: term.is_resumed,
             is_disk_full: false,
             conflicts: 0,
         }
@@ -118,11 +114,6 @@ impl Controller for PlannerController {
     }
 
     async fn pass(&mut self, term: &LeaderTerm) -> PassResult {
-        if std::mem::take(&mut self.needs_barrier) {
-            commit_barrier(&term.store).await;
-            return Ok(Some(Duration::ZERO));
-        }
-
         // The driver moves the start of the term when the wall clock steps.
         if std::mem::replace(&mut self.leader_since, term.since) != term.since {
             self.rebuild_cache();
@@ -161,48 +152,11 @@ impl Controller for PlannerController {
             }
             ProposeError::Conflict(_) => {}
             ProposeError::DiskFull(_) => self.is_disk_full = true,
+            // The plan may still commit, and the next one would create the same tasks again.
             _ => commit_barrier(&term.store).await,
         }
 
         self.planner.invalidate();
         Err(error.into())
-    }
-}
-
-/// Waits until the outcome of earlier proposals is known, by committing an empty batch after them.
-/// A failed proposal may still commit, and a plan that ignored it would create the same tasks
-/// twice.
-async fn commit_barrier(store: &Store) {
-    loop {
-        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes: vec![] }).await {
-            Ok(_) | Err(ProposeError::Conflict(_)) => return,
-            Err(error) => tracing::debug!(%error, "could not commit an empty batch; retrying"),
-        }
-        tokio::time::sleep(BARRIER_RETRY).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::controllers::driver::drive;
-    use swarm_store::{Leadership, testing::LocalLog};
-
-    #[tokio::test(start_paused = true)]
-    async fn a_leader_that_resumes_its_term_waits_for_its_earlier_plans() {
-        let (store, _log, leadership) = LocalLog::store(swarm_state::State::default());
-        tokio::spawn(drive(store.clone(), Default::default(), |term| {
-            PlannerController::new(term, PlannerMetrics::default())
-        }));
-        for (next, empty_batches) in [
-            (Leadership::Local { term: 1 }, 0),
-            (Leadership::None, 0),
-            (Leadership::Local { term: 1 }, 1),
-            (Leadership::Local { term: 2 }, 1),
-        ] {
-            leadership.send_replace(next);
-            tokio::time::sleep(Duration::from_secs(60)).await;
-            assert_eq!(store.state().applied(), empty_batches);
-        }
     }
 }

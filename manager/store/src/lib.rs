@@ -15,11 +15,13 @@
 //! - `version_gate.rs` decides whether the releases of the managers allow a new kind, a new label
 //!   or a join. For a batch that needs more than `Cluster::min_release`, the leader queries
 //!   `MemberStatus::version` of all voters and learners.
+//! - `barrier.rs` keeps a leader that resumes its term from overlooking its own proposals.
 //! - `peer/latency.rs` lets the timeouts between managers grow with the round trip to the nearest
 //!   majority.
 //! - `outbound_tls.rs` is the TLS client for registries, webhooks and ACME.
 
 pub mod authorization;
+pub mod barrier;
 pub mod blocking;
 pub mod body_writer;
 pub mod call;

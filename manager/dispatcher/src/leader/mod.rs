@@ -23,7 +23,7 @@ use statuses::{StatusRequest, commit_statuses};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, Node, Object};
-use swarm_store::{Leadership, Store, loops::Loops};
+use swarm_store::{Leadership, Store, barrier::TermBarrier, loops::Loops};
 use swarm_types::{NodeId, NodeState, Release, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
@@ -101,6 +101,7 @@ async fn run(
     term_start_tx: watch::Sender<Instant>,
 ) {
     let mut leadership = store.leadership();
+    let mut barrier = TermBarrier::default();
     loop {
         let current: Leadership = leadership.borrow_and_update().clone();
         if !current.is_own() {
@@ -113,6 +114,13 @@ async fn run(
                 },
             }
             continue;
+        }
+
+        // The requests wait in their queue meanwhile.
+        tokio::select! {
+            biased;
+            () = barrier.wait(&store, &current) => {}
+            changed = leadership.changed() => if changed.is_ok() { continue } else { return },
         }
 
         let mut changes = store.subscribe_without_payloads();

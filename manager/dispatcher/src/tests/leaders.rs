@@ -29,6 +29,21 @@ async fn reports_wait_for_a_leader() {
         .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_resumes_its_term_first_waits_for_its_earlier_proposals() {
+    let world = world().await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    agent.receive_assignment().await;
+    world.leadership.send_replace(Leadership::None);
+    assert_eq!(closed_within(&mut agent, Duration::from_secs(1)).await, None);
+    let applied = world.store.state().applied();
+
+    world.leadership.send_replace(Leadership::Local { term: 1 });
+    assert_eq!(closed_within(&mut agent, Duration::from_millis(200)).await, None);
+
+    assert_eq!(world.store.state().applied(), applied + 1, "the barrier is an entry");
+}
+
 /// Sends heartbeats for `time`, and returns the reason if the session closes meanwhile.
 async fn closed_within(agent: &mut Agent, time: Duration) -> Option<CloseReason> {
     let mut beat = tokio::time::interval(Duration::from_millis(100));
