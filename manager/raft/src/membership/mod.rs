@@ -159,11 +159,19 @@ impl Membership {
                 .await?;
         }
 
-        let id = request.raft_id;
-        let addr = &request.addr;
-        self.update_node(request.node_id, now, |node| {
-            node.raft_id = Some(id);
-            node.manager_addr = Some(addr.clone());
+        self.record_voter(request.node_id, request.raft_id, &request.addr, now).await
+    }
+
+    async fn record_voter(
+        &self,
+        node_id: NodeId,
+        raft_id: u64,
+        addr: &str,
+        now: Timestamp,
+    ) -> Result<(), MembershipError> {
+        self.update_node(node_id, now, |node| {
+            node.raft_id = Some(raft_id);
+            node.manager_addr = Some(addr.to_owned());
             node.role = Role::Manager;
         })
         .await
@@ -385,6 +393,9 @@ impl Membership {
         match step {
             Step::Promote(node) => {
                 self.update_node(*node, now, |node| node.role = Role::Manager).await
+            }
+            Step::RecordVoter { node, raft_id, addr } => {
+                self.record_voter(*node, *raft_id, addr, now).await
             }
             Step::Demote(node) => self.update_node(*node, now, demote).await,
             Step::RemoveMembers { node, ids } => {

@@ -16,6 +16,9 @@ use swarm_types::{NodeId, Role};
 pub(crate) enum Step {
     /// Sets the role to manager, which allows a manager certificate.
     Promote(NodeId),
+    /// Writes a voter into its node, whose join was interrupted. The voter repeats its join request,
+    /// but no other manager would accept it once that voter leads.
+    RecordVoter { node: NodeId, raft_id: u64, addr: String },
     /// Sets the role to worker. The node has no Raft member left.
     Demote(NodeId),
     /// Removes a node's members from Raft.
@@ -41,6 +44,13 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     };
     let mut steps: Vec<Step> = state.nodes().filter_map(|n| role_update(n)).collect();
 
+    let unrecorded = peers.iter().filter(|peer| is_unrecorded_voter(state, peers, peer));
+    steps.extend(unrecorded.map(|peer| Step::RecordVoter {
+        node: peer.node_id,
+        raft_id: peer.raft_id,
+        addr: peer.addr.clone(),
+    }));
+
     let must_leave =
         |p: &&Peer| state.node(p.node_id).is_none_or(|node| node.api.spec.role == Role::Worker);
     let mut leaving: Vec<&Peer> = peers.iter().filter(must_leave).collect();
@@ -61,6 +71,16 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     }
 
     steps
+}
+
+fn is_unrecorded_voter(state: &State, peers: &[Peer], peer: &Peer) -> bool {
+    let Some(node) = state.node(peer.node_id) else { return false };
+    if !peer.voter || node.api.spec.role != Role::Manager {
+        return false;
+    }
+
+    // After a rebuild the node still has the id of its removed member.
+    !peers.iter().any(|other| Some(other.raft_id) == node.raft_id)
 }
 
 #[cfg(test)]
@@ -120,10 +140,23 @@ mod tests {
         let number = |node: &NodeId| (1..9).find(|n| id(*n) == *node).expect("a node of the test");
         let line = |step: &Step| match step {
             Step::Promote(node) => format!("promote {}", number(node)),
+            Step::RecordVoter { node, raft_id, .. } => {
+                format!("record {} as {raft_id}", number(node))
+            }
             Step::Demote(node) => format!("demote {}", number(node)),
             Step::RemoveMembers { node, ids } => format!("remove {} {ids:?}", number(node)),
         };
         plan(&state(nodes), peers).iter().map(line).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn a_voter_whose_join_was_interrupted_is_recorded() {
+        let leader = Peer { raft_id: 9, ..peer(1, true, true) };
+        let learner = Peer { raft_id: 8, voter: false, ..peer(2, false, true) };
+
+        let steps = text(&[(1, M, M), (2, M, M)], &[leader, learner]);
+
+        assert_eq!(steps, "record 1 as 9");
     }
 
     #[test]

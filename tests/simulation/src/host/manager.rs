@@ -316,7 +316,11 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
             addr: own,
         };
         let mut targets = setup.join.clone();
-        loop {
+        let is_recorded = || {
+            let state = raft.store().state();
+            state.node(request.node_id).is_some_and(|node| node.raft_id == Some(request.raft_id))
+        };
+        while !(raft.is_voter() && is_recorded()) {
             let first = targets.remove(0);
             match peers.call::<calls::JoinRaft>(&first, &request).await {
                 Ok(_) => break,
