@@ -11,6 +11,7 @@
 //!
 //! Each seed runs in a separate process, because hash seeds and global counters affect the result.
 //! `make sim SEED=7` replays a seed, and `SIM_LOG=swarm_raft=debug` enables the log of a crate.
+//! `SIM_LOG=info` also shows the faults, and the process that has written each line.
 
 mod bug;
 mod canary;
@@ -33,6 +34,7 @@ use clap::Parser;
 use std::{ops::Range, process::ExitCode, time::Duration};
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
+    fmt::format::Writer,
     layer::SubscriberExt,
     util::SubscriberInitExt,
 };
@@ -92,7 +94,7 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
         let filter: Targets = filter.parse().expect("SIM_LOG has the form level,target=level");
         tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)
-            .without_time()
+            .with_timer(write_virtual_time as fn(&mut Writer<'_>) -> std::fmt::Result)
             .finish()
             .with(filter)
             .init();
@@ -133,6 +135,10 @@ fn run_seed(seed: u64, bug: Option<Bug>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn write_virtual_time(line: &mut Writer<'_>) -> std::fmt::Result {
+    write!(line, "{:.2}s", system::virtual_time().as_secs_f64())
 }
 
 /// Returns once a tick or the world does not end. The real time of a whole world has no limit,

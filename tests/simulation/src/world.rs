@@ -316,6 +316,7 @@ impl World {
     /// Logs an event for the failure report. The text is hashed, so rewording it changes the
     /// traces.
     pub(crate) fn record_event(&mut self, what: String) {
+        tracing::info!("{what}");
         let line = format!("{:?}: {what}", self.now);
         self.oracle.add_to_trace(&line);
         line.clone_into(&mut LAST_EVENT.lock().expect("the lock is not poisoned"));
@@ -342,8 +343,8 @@ impl World {
             let host = &self.hosts[host_index];
             if host.stalled_until <= self.now {
                 system::set_clock_offset(host.clock_offset);
-                host.manager.run(TICK);
-                host.agent.run(TICK);
+                tracing::info_span!("manager", host_index).in_scope(|| host.manager.run(TICK));
+                tracing::info_span!("agent", host_index).in_scope(|| host.agent.run(TICK));
                 system::set_clock_offset(0);
                 // Observe before `supervise` can stop the manager: it may be the only one that has
                 // applied the newest entry.
@@ -352,7 +353,7 @@ impl World {
             }
         }
         if let Some(copy) = &mut self.copy {
-            copy.run(TICK);
+            tracing::info_span!("copy").in_scope(|| copy.run(TICK));
         }
         self.clients.run(TICK);
         if let Some((process, _)) = &self.intruder {

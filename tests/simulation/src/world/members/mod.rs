@@ -102,12 +102,11 @@ pub(super) fn check_silence(
     phase: impl FnOnce(&mut World) -> Result<(), String>,
 ) -> Result<(), String> {
     // The rotation of a secret may reach a service minutes after the command.
-    world.until(HEAL_TIMEOUT, "a rotation does not reach the members", |world| {
-        let state = &world.newest;
-        let has_no_work = state.service_named(MEMBERS).is_none_or(|service| {
-            due_payload_versions(state, service).is_none() && service.rollout.is_none()
-        });
-        has_no_work && list_live_members(state).all(|task| is_up_to_date(state, task))
+    let rotated = world.until(HEAL_TIMEOUT, "a rotation does not reach the members", |world| {
+        describe_open_work(&world.newest).is_none()
+    });
+    rotated.map_err(|what| {
+        format!("{what}: {}", describe_open_work(&world.newest).unwrap_or_default())
     })?;
     world.converge()?;
     let before = world.newest.clone();
@@ -128,6 +127,22 @@ pub(super) fn check_silence(
         state.service_named(MEMBERS),
         Vec::from_iter(changed)
     ))
+}
+
+/// Describes why the leader will still replace a member.
+fn describe_open_work(state: &State) -> Option<String> {
+    let service = state.service_named(MEMBERS)?;
+    if let Some(versions) = due_payload_versions(state, service) {
+        return Some(format!("the versions {versions:?} are due"));
+    }
+
+    let is_current = list_live_members(state).all(|task| is_up_to_date(state, task));
+    if service.rollout.is_none() && is_current {
+        return None;
+    }
+
+    let members = Vec::from_iter(list_live_members(state));
+    Some(format!("the rollout is {:?}, and the members are {members:?}", service.rollout))
 }
 
 fn read_versions(state: &State) -> (Option<Version>, BTreeMap<TaskId, Version>) {

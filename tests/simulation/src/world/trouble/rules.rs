@@ -25,18 +25,20 @@ pub(in crate::world) fn check_change<'a>(
 
 /// A confirmed message has arrived, and its alert closes only after the all-clear has arrived.
 fn check_alerts(old: &State, new: &State, webhook: &Webhook) -> Result<(), String> {
-    let open = old.alerts().log().into_iter().flat_map(|log| &log.open);
-    for (key, _) in open
-        .filter(|(_, alert)| alert.notices.values().any(|notice| notice.severity > Severity::Ok))
-    {
-        let has_notice = new
-            .alerts()
-            .log()
-            .and_then(|log| log.open.get(key))
-            .is_some_and(|alert| !alert.notices.is_empty());
+    for (key, earlier) in old.alerts().log().into_iter().flat_map(|log| &log.open) {
+        let is_confirmed = earlier.notices.values().any(|notice| notice.severity > Severity::Ok);
+        if !is_confirmed {
+            continue;
+        }
+
+        let later = new.alerts().log().and_then(|log| log.open.get(key));
+        let has_notice = later.is_some_and(|alert| !alert.notices.is_empty());
         let expected = if has_notice { "firing" } else { "resolved" };
         if webhook.count(key, expected) == 0 {
-            return Err(format!("the webhook has not received that {key} is {expected}"));
+            return Err(format!(
+                "the webhook has not received that {key} is {expected}: {earlier:?} has become \
+                 {later:?}"
+            ));
         }
     }
     Ok(())
