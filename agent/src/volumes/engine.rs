@@ -107,8 +107,11 @@ impl swarm_volumes::Engine for VolumeHost {
         &self,
         request: &SurveyRequest,
     ) -> Result<Vec<ComposeMount>, VolumeError> {
+        let mut bound_folders = BTreeMap::new();
         if request.sources.iter().any(|source| is_bind_path(source)) {
             self.require_local()?;
+            let volumes = self.list_volumes(r#"{"driver":["local"]}"#)?;
+            bound_folders.extend(volumes.iter().filter_map(EngineVolume::to_bound_folder));
         }
 
         let paths = RequestedPaths::new(request);
@@ -116,7 +119,7 @@ impl swarm_volumes::Engine for VolumeHost {
         let (of_services, others) = partition_by_project(&containers, &paths);
 
         let mut mounts = Vec::new();
-        for container in of_services {
+        for &container in &of_services {
             let service = compose_label(container, "service").unwrap_or_default();
             let returns_with_engine = self.returns_with_engine(container)?;
             for mount in describe_survey_mounts(container, &paths) {
@@ -132,16 +135,25 @@ impl swarm_volumes::Engine for VolumeHost {
         // folder, as for a backup, does not count.
         let mut data = request.sources.clone();
         data.extend(mounts.iter().map(|mount| mount.source.clone()));
-        for container in others {
-            for mount in describe_survey_mounts(container, &paths) {
-                if !mount.is_writable || !data.contains(&mount.source) {
-                    continue;
-                }
 
-                let returns_with_engine = self.returns_with_engine(container)?;
-                if mount.has_running_writer || returns_with_engine {
-                    mounts.push(ComposeMount { returns_with_engine, ..mount });
-                }
+        let mut candidates = Vec::new();
+        for &container in &others {
+            let direct = describe_survey_mounts(container, &paths);
+            candidates.extend(direct.into_iter().map(|mount| (container, mount)));
+        }
+        for &container in of_services.iter().chain(&others) {
+            let bound = describe_bound_mounts(container, &paths, &bound_folders);
+            candidates.extend(bound.into_iter().map(|mount| (container, mount)));
+        }
+
+        for (container, mount) in candidates {
+            if !mount.is_writable || !data.contains(&mount.source) {
+                continue;
+            }
+
+            let returns_with_engine = self.returns_with_engine(container)?;
+            if mount.has_running_writer || returns_with_engine {
+                mounts.push(ComposeMount { returns_with_engine, ..mount });
             }
         }
 
@@ -273,7 +285,10 @@ impl<'a> RequestedPaths<'a> {
     /// Returns the name of a listed volume, or the path of a listed bind as the request spells it.
     fn name_source(&self, mount: &Value) -> String {
         let key = if mount["Type"] == "volume" { "Name" } else { "Source" };
-        let source = mount[key].as_str().unwrap_or_default();
+        self.spell(mount[key].as_str().unwrap_or_default())
+    }
+
+    fn spell(&self, source: &str) -> String {
         if self.sources.is_empty() || self.request.sources.contains(source) {
             return source.to_owned();
         }
@@ -344,6 +359,21 @@ fn describe_survey_mounts(container: &Value, paths: &RequestedPaths<'_>) -> Vec<
         });
     }
     mounts
+}
+
+/// Describes each mounted volume with `o: bind` as a bind of its folder. `bound_folders` has these
+/// folders by the names of their volumes.
+fn describe_bound_mounts(
+    container: &Value,
+    paths: &RequestedPaths<'_>,
+    bound_folders: &BTreeMap<String, String>,
+) -> Vec<ComposeMount> {
+    let mounts = describe_survey_mounts(container, paths).into_iter();
+    let bound = mounts.filter_map(|mount| {
+        let folder = bound_folders.get(&mount.source)?;
+        Some(ComposeMount { source: paths.spell(folder), ..mount })
+    });
+    bound.collect()
 }
 
 fn describe_user(container: &Value) -> Container {
@@ -428,6 +458,20 @@ fn invalid_response() -> VolumeError {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_volume_with_a_bound_folder_writes_that_folder() {
+        let mounts = ["bound", "plain"]
+            .map(|name| json!({"Type": "volume", "Name": name, "Destination": "/db", "RW": true}));
+        let container = json!({"State": "running", "Mounts": mounts});
+        let folders = [("bound".to_owned(), "/srv/db".to_owned())].into();
+        let request = SurveyRequest::default();
+
+        let bound = describe_bound_mounts(&container, &RequestedPaths::new(&request), &folders);
+
+        let writers = Vec::from_iter(bound.iter().map(|it| (&*it.source, it.has_running_writer)));
+        assert_eq!(writers, [("/srv/db", true)]);
+    }
 
     #[test]
     fn the_folder_selects_containers_only_if_none_has_the_name_of_the_project() {

@@ -103,6 +103,13 @@ impl EngineVolume {
         self.driver == "local" && self.options.as_ref().is_none_or(Labels::is_empty)
     }
 
+    /// Returns the name of a volume with `o: bind`, and the folder of the host that has its files.
+    #[must_use]
+    pub fn to_bound_folder(&self) -> Option<(String, String)> {
+        let device = swarm_types::claims::bound_device(self.options.as_ref()?)?;
+        Some((self.name.clone(), device.trim_end_matches('/').to_owned()))
+    }
+
     pub(super) fn require_plain(self) -> Result<Self> {
         if self.is_plain() {
             Ok(self)

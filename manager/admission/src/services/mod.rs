@@ -340,6 +340,11 @@ impl StatefulSteps for UpdateService {
     ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
         if !self.is_rollback() {
+            // The labels of a deployment come from its file.
+            if self.step.is_none() {
+                swarm_deploy::check_members_get_copies(&service.current.spec, spec)
+                    .map_err(ApiError::failed_precondition)?;
+            }
             check_shared_copies(state, service, spec).map_err(ApiError::failed_precondition)?;
         }
 
@@ -644,11 +649,13 @@ fn check_exposure(
 
     // A rollback returns to the data of its revision, and must not fail halfway.
     let is_restore = matches!(step, Some(StackStep::Restore(..)));
-    if let Some(old) = existing
-        && !is_restore
-    {
-        swarm_deploy::check_project_data_kept(&old.current.spec, spec)
-            .map_err(|error| ApiError::invalid_stack(error.to_string()))?;
+    if !is_restore {
+        if let Some(old) = existing {
+            swarm_deploy::check_project_data_kept(&old.current.spec, spec)
+                .map_err(|error| ApiError::invalid_stack(error.to_string()))?;
+        }
+        swarm_deploy::check_volumes_not_taken(&view.state, spec)
+            .map_err(ApiError::failed_precondition)?;
     }
 
     if step.is_some() { Ok(()) } else { crate::routes::check_service(view, spec, existing) }

@@ -8,6 +8,7 @@
 use super::{
     host_uses::{HostUse, HostUses},
     mounts::{bound_path, mounts_of, object_name, source_of, stack_mounts},
+    taken_volumes::list_other_writers,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
@@ -376,11 +377,7 @@ impl<'a> Inventory<'a> {
     }
 
     pub(super) fn has_other_writer(&self, source: &str) -> bool {
-        let specs = self.state.services().map(|service| &service.current.spec);
-        let mut others =
-            specs.filter(|spec| stack_of(&spec.labels).is_some_and(|stack| stack != self.stack));
-        others
-            .any(|spec| mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source))
+        list_other_writers(self.state, self.stack, source).next().is_some()
     }
 
     /// Whether a deployed service of the stack mounts it.

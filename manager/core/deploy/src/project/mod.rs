@@ -8,6 +8,7 @@
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
 //! `host_uses` lists what else means "this host". `writers` finds a container that still writes.
 //! `containers` keeps the files and the anonymous volumes of the containers.
+//! `taken_volumes` keeps a second stack from writing what the first has taken from Compose.
 //! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
 //! The result is ordinary specs, which pass admission like all others.
 //!
@@ -30,6 +31,7 @@ mod mounts;
 mod plan;
 mod route_ports;
 mod sources;
+mod taken_volumes;
 mod writers;
 
 pub use images::plan_images;
@@ -38,6 +40,7 @@ pub use plan::{ProjectPlan, replaces_task};
 pub use route_ports::{
     ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,
 };
+pub use taken_volumes::{VolumeTaken, check_volumes_not_taken};
 
 use host_uses::is_engine_socket;
 use inventory::Inventory;
@@ -52,7 +55,7 @@ use swarm_types::{
     deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
     members::{MemberSettings, UNHEALTHY_LABEL},
     sidecar::primary_name,
-    volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label},
+    volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
 };
 
 /// Adapts the services of `spec` to the data of its project. `surveys` respond to the
@@ -182,6 +185,37 @@ fn make_sticky(stack: &mut StackSpec) {
         };
 
         spec.labels.entry(WRITERS_LABEL.to_owned()).or_insert_with(|| writers.to_string());
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{service} has the label {WRITERS_LABEL}={writers} from --compose, which keeps all replicas on \
+     one copy, and each member needs its own; add `--label-rm {WRITERS_LABEL}`, or write the \
+     labels of the members into the file"
+)]
+pub struct MembersOnOneCopy {
+    service: String,
+    writers: VolumeWriters,
+}
+
+/// Refuses a `service update` that turns replicas into members and keeps the label for their
+/// writers, which [`plan_project`] gives to no members.
+pub fn check_members_get_copies(
+    old: &ServiceSpec,
+    new: &ServiceSpec,
+) -> Result<(), MembersOnOneCopy> {
+    let has_members = |spec: &ServiceSpec| MemberSettings::from_labels(&spec.labels).has_members();
+    if !old.labels.contains_key(COMPOSE_LABEL) || has_members(old) || !has_members(new) {
+        return Ok(());
+    }
+
+    match writers_label(&new.labels) {
+        Some(writers) if writers_label(&old.labels) == Some(writers) => {
+            Err(MembersOnOneCopy { service: new.name.clone(), writers })
+        }
+        // The operator has removed the label, or has chosen its value with this update.
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -21,7 +21,11 @@ pub(super) fn explain_other_writer(inventory: &Inventory<'_>, stack: &StackSpec)
 /// The tasks take the place of these containers, so no label allows both.
 fn explain_compose_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
     let claims = stack.services.iter().flat_map(|service| written_claims(&service.spec));
-    let written = BTreeSet::from_iter(claims.map(DataClaim::source));
+    let mut written = BTreeSet::new();
+    for claim in claims {
+        written.insert(claim.source());
+        written.extend(bound_path(claim.mount));
+    }
 
     let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
         written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)

@@ -243,6 +243,21 @@ fn any_container_that_writes_the_data_prevents_its_takeover() {
 }
 
 #[test]
+fn a_container_of_compose_that_binds_the_folder_of_a_volume_prevents_its_takeover() {
+    let mut fixture = with_standalone_writer("/srv/db");
+    fixture.survey(3).mounts[0].service = "s0".into();
+    let mut stack = fixture.parse("n3", "data");
+    let options = json!({"DriverConfig": {"Options": {"o": "bind", "device": "/srv/db"}}});
+    let container = stack.services[0].spec.task_template.container_spec.as_mut().unwrap();
+    container.mounts[0].volume_options = Some(serde_json::from_value(options).unwrap());
+
+    let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+    let error = plan.running_writer.unwrap_or_default();
+    assert!(error.contains("still writes /srv/db on node n3"), "{error} {:?}", plan.errors);
+}
+
+#[test]
 fn the_advice_for_a_written_bind_covers_one_mount_and_keeps_its_node() {
     let fixture = with_standalone_writer("/srv");
 
@@ -417,6 +432,27 @@ fn replicas_share_their_volume_unless_they_are_members() {
         labels.map(volumes::writers_label),
         [Some(volumes::VolumeWriters::Many), None, None]
     );
+}
+
+#[test]
+fn no_service_update_leaves_members_with_the_writers_of_their_replicas() {
+    for replicas in [1, 3] {
+        let fixture = Fixture::with_data(&[]);
+        let mut stack = fixture.parse("n1", "rows");
+        stack.services[0].spec.mode =
+            serde_json::from_value(json!({"Replicated": {"Replicas": replicas}})).unwrap();
+        plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+        let old = &stack.services[0].spec;
+
+        let mut new = old.clone();
+        new.labels.insert(members::QUORUM_LABEL.into(), "majority".into());
+
+        let error = check_members_get_copies(old, &new).unwrap_err().to_string();
+        assert!(error.contains("`--label-rm swarm.volume.writers`"), "{error}");
+        check_members_get_copies(&new, &new).unwrap();
+        new.labels.remove(volumes::WRITERS_LABEL);
+        check_members_get_copies(old, &new).unwrap();
+    }
 }
 
 #[test]
@@ -615,6 +651,40 @@ fn a_stack_does_not_begin_to_write_its_own_volume_beside_another_stack() {
     // The stack already mounts the volume.
     fixture.store(&deployed);
     fixture.expect("n1", "data", "");
+}
+
+/// Returns the first service of `stack` without `--compose`, which mounts `shop_data`.
+fn plain_writer(stack: &str, is_external: bool) -> ServiceSpec {
+    let labels = if is_external { json!({}) } else { json!({STACK_LABEL: stack}) };
+    let mount = json!({"Type": "volume", "Source": "shop_data", "Target": "/0", "VolumeOptions": {"Labels": labels}});
+    let template = json!({"ContainerSpec": {"Image": "a", "Mounts": [mount]}});
+    let spec = json!({"Name": format!("{stack}_s0"), "Labels": {STACK_LABEL: stack}, "TaskTemplate": template});
+    serde_json::from_value(spec).expect("a spec")
+}
+
+#[test]
+fn a_stack_without_compose_does_not_begin_to_write_its_taken_volume() {
+    for has_taken in [true, false] {
+        let mut fixture = Fixture::with_data(&[(3, "shop_data")]);
+        let mut other = plain_writer("test", false);
+        if has_taken {
+            other.labels.insert(COMPOSE_LABEL.into(), "true".into());
+        }
+        let create = |spec, id| {
+            swarm_planner::commands::new_service(spec, Timestamp::default(), &mut || [id; 16]).1
+        };
+        fixture.apply(create(other, 8));
+
+        let accepts = |fixture: &Fixture, is_external| {
+            check_volumes_not_taken(&fixture.view.state, &plain_writer("shop", is_external)).is_ok()
+        };
+
+        assert_eq!(accepts(&fixture, false), !has_taken);
+        assert!(accepts(&fixture, true));
+        // The stack already writes the volume.
+        fixture.apply(create(plain_writer("shop", true), 9));
+        assert!(accepts(&fixture, false));
+    }
 }
 
 #[test]

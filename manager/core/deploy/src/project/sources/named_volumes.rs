@@ -4,6 +4,7 @@
 //! volume when the operator later deploys from a folder with another name.
 
 use super::file_source::{ExistingData, FileSource, SourceError};
+use crate::project::taken_volumes::list_takers;
 use swarm_types::claims::is_bind_path;
 
 impl<'a> FileSource<'a> {
@@ -100,13 +101,7 @@ impl<'a> FileSource<'a> {
             return false;
         }
 
-        // This stack had the volume first, so the other one mounts it as external.
-        let record = inventory.state.volumes().named(self.name);
-        if record.is_some_and(|record| record.stack == inventory.stack) {
-            return false;
-        }
-
-        inventory.has_other_writer(self.name)
+        !list_takers(inventory.state, inventory.stack, self.name).is_empty()
     }
 
     /// Nothing tells whether a project with another name and folder came from this file. So the
