@@ -107,11 +107,8 @@ impl swarm_volumes::Engine for VolumeHost {
         &self,
         request: &SurveyRequest,
     ) -> Result<Vec<ComposeMount>, VolumeError> {
-        let mut bound_folders = BTreeMap::new();
         if request.sources.iter().any(|source| is_bind_path(source)) {
             self.require_local()?;
-            let volumes = self.list_volumes(r#"{"driver":["local"]}"#)?;
-            bound_folders.extend(volumes.iter().filter_map(EngineVolume::to_bound_folder));
         }
 
         let paths = RequestedPaths::new(request);
@@ -136,14 +133,16 @@ impl swarm_volumes::Engine for VolumeHost {
         let mut data = request.sources.clone();
         data.extend(mounts.iter().map(|mount| mount.source.clone()));
 
+        let volumes = self.list_volumes(r#"{"driver":["local"]}"#)?;
+        let bound_folders = volumes.iter().filter_map(EngineVolume::to_bound_folder).collect();
         let mut candidates = Vec::new();
         for &container in &others {
             let direct = describe_survey_mounts(container, &paths);
             candidates.extend(direct.into_iter().map(|mount| (container, mount)));
         }
         for &container in of_services.iter().chain(&others) {
-            let bound = describe_bound_mounts(container, &paths, &bound_folders);
-            candidates.extend(bound.into_iter().map(|mount| (container, mount)));
+            let aliased = describe_aliased_mounts(container, &paths, &bound_folders);
+            candidates.extend(aliased.into_iter().map(|mount| (container, mount)));
         }
 
         for (container, mount) in candidates {
@@ -282,13 +281,19 @@ impl<'a> RequestedPaths<'a> {
         path == self.request.folder || (self.folder.is_some() && find_file_id(path) == self.folder)
     }
 
+    fn is_same_data(&self, one: &str, other: &str) -> bool {
+        if one == other {
+            return true;
+        }
+
+        let own_id = if self.request.follows_links { find_file_id(one) } else { None };
+        own_id.is_some() && own_id == find_file_id(other)
+    }
+
     /// Returns the name of a listed volume, or the path of a listed bind as the request spells it.
     fn name_source(&self, mount: &Value) -> String {
         let key = if mount["Type"] == "volume" { "Name" } else { "Source" };
-        self.spell(mount[key].as_str().unwrap_or_default())
-    }
-
-    fn spell(&self, source: &str) -> String {
+        let source = mount[key].as_str().unwrap_or_default();
         if self.sources.is_empty() || self.request.sources.contains(source) {
             return source.to_owned();
         }
@@ -361,19 +366,29 @@ fn describe_survey_mounts(container: &Value, paths: &RequestedPaths<'_>) -> Vec<
     mounts
 }
 
-/// Describes each mounted volume with `o: bind` as a bind of its folder. `bound_folders` has these
-/// folders by the names of their volumes.
-fn describe_bound_mounts(
+/// Describes each mount once for each other source of the request that has the same files.
+///
+/// For example, the volume `db` has `o: bind` and the device `/srv/db`. A container that mounts
+/// either one then writes both. `bound_folders` has these devices by the names of their volumes.
+fn describe_aliased_mounts(
     container: &Value,
     paths: &RequestedPaths<'_>,
     bound_folders: &BTreeMap<String, String>,
 ) -> Vec<ComposeMount> {
-    let mounts = describe_survey_mounts(container, paths).into_iter();
-    let bound = mounts.filter_map(|mount| {
-        let folder = bound_folders.get(&mount.source)?;
-        Some(ComposeMount { source: paths.spell(folder), ..mount })
-    });
-    bound.collect()
+    let mut aliased = Vec::new();
+    for mount in describe_survey_mounts(container, paths) {
+        for source in paths.request.sources.iter().filter(|source| **source != mount.source) {
+            let is_alias = match (bound_folders.get(&mount.source), bound_folders.get(source)) {
+                (None, None) => false,
+                (mounted, requested) => paths
+                    .is_same_data(mounted.unwrap_or(&mount.source), requested.unwrap_or(source)),
+            };
+            if is_alias {
+                aliased.push(ComposeMount { source: source.clone(), ..mount.clone() });
+            }
+        }
+    }
+    aliased
 }
 
 fn describe_user(container: &Value) -> Container {
@@ -460,17 +475,23 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_volume_with_a_bound_folder_writes_that_folder() {
-        let mounts = ["bound", "plain"]
-            .map(|name| json!({"Type": "volume", "Name": name, "Destination": "/db", "RW": true}));
-        let container = json!({"State": "running", "Mounts": mounts});
-        let folders = [("bound".to_owned(), "/srv/db".to_owned())].into();
-        let request = SurveyRequest::default();
+    fn a_bound_volume_and_its_folder_are_the_same_data() {
+        let folders = ["db", "external"].map(|name| (name.to_owned(), "/srv/db".to_owned())).into();
+        let sources = ["/srv/db", "/srv/other", "external", "plain"].map(str::to_owned).into();
+        let request = SurveyRequest { sources, ..SurveyRequest::default() };
 
-        let bound = describe_bound_mounts(&container, &RequestedPaths::new(&request), &folders);
+        for (mount, expected) in [
+            (json!({"Type": "volume", "Name": "db"}), &["/srv/db", "external"][..]),
+            (json!({"Type": "bind", "Source": "/srv/db"}), &["external"]),
+            (json!({"Type": "volume", "Name": "plain"}), &[]),
+        ] {
+            let container = json!({"Mounts": [mount]});
 
-        let writers = Vec::from_iter(bound.iter().map(|it| (&*it.source, it.has_running_writer)));
-        assert_eq!(writers, [("/srv/db", true)]);
+            let aliased =
+                describe_aliased_mounts(&container, &RequestedPaths::new(&request), &folders);
+
+            assert_eq!(Vec::from_iter(aliased.iter().map(|mount| &*mount.source)), expected);
+        }
     }
 
     #[test]

@@ -103,10 +103,15 @@ impl EngineVolume {
         self.driver == "local" && self.options.as_ref().is_none_or(Labels::is_empty)
     }
 
-    /// Returns the name of a volume with `o: bind`, and the folder of the host that has its files.
+    /// Returns the name of a volume with `o: bind`, and the folder of the host that it writes.
     #[must_use]
     pub fn to_bound_folder(&self) -> Option<(String, String)> {
-        let device = swarm_types::claims::bound_device(self.options.as_ref()?)?;
+        let options = self.options.as_ref()?;
+        if options.get("o")?.split(',').any(|option| option == "ro") {
+            return None;
+        }
+
+        let device = swarm_types::claims::bound_device(options)?;
         Some((self.name.clone(), device.trim_end_matches('/').to_owned()))
     }
 

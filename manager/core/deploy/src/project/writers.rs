@@ -74,8 +74,8 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
             )
         };
         return Some(format!(
-            "service {}: {conflict} (`docker ps --all --filter volume={source}` lists it there), \
-             or {}",
+            "service {}: {conflict} (`docker ps --all --filter volume={source}` lists it there, \
+             unless it mounts that data under another name), or {}",
             spec.name,
             advise_sharing(claim, &host)
         ));
