@@ -34,7 +34,7 @@ use swarm_planner::{
     revisions::is_same_spec,
     rollbacks::rollback_versions,
     sidecars::{SidecarError, check_sidecar_pairs},
-    volumes::{check_shared_copies, track_writers},
+    volumes::{SharedCopyError, check_shared_copies, track_writers},
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
@@ -339,13 +339,18 @@ impl StatefulSteps for UpdateService {
         ResolvedUpdate { service, spec, .. }: &ResolvedUpdate,
     ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, Some(service))?;
-        if !self.is_rollback() {
-            // The labels of a deployment come from its file.
-            if self.step.is_none() {
-                swarm_deploy::check_members_get_copies(&service.current.spec, spec)
-                    .map_err(ApiError::failed_precondition)?;
+        match (self.is_rollback(), &self.step) {
+            (false, step) => {
+                // The labels of a deployment come from its file.
+                if step.is_none() {
+                    swarm_deploy::check_members_get_copies(&service.current.spec, spec)
+                        .map_err(ApiError::failed_precondition)?;
+                }
+                check_shared_copies(state, service, spec).map_err(ApiError::failed_precondition)?;
             }
-            check_shared_copies(state, service, spec).map_err(ApiError::failed_precondition)?;
+            (true, None) => check_rollback_writers(state, spec)?,
+            // The request has passed that check, and its steps must not fail halfway.
+            (true, Some(_)) => {}
         }
 
         autoscale::check_spec(spec, Some(service)).map_err(ApiError::Autoscale)?;
@@ -554,6 +559,20 @@ pub fn check_version(service: &Service, version: Option<Version>) -> ApiResult<(
     let is_current =
         version.is_none_or(|version| (service.spec_version..=service.version).contains(&version));
     if is_current { Ok(()) } else { Err(ApiError::OutOfSequence) }
+}
+
+/// Refuses a rollback that a client asks for, if `spec` would give data a second writer that no
+/// revision has had. The automatic rollback of a failed update or deployment is never refused.
+pub fn check_rollback_writers(state: &State, spec: &ServiceSpec) -> ApiResult<()> {
+    swarm_deploy::check_volumes_still_free(state, spec).map_err(ApiError::failed_precondition)?;
+
+    let Some(service) = state.service_named(&spec.name) else { return Ok(()) };
+    match check_shared_copies(state, service, spec) {
+        // A rollback keeps the replica count, so the one member of a revision may become three.
+        Err(error @ SharedCopyError::Members { .. }) => Err(ApiError::failed_precondition(error)),
+        // Plain replicas have shared the copy until now, and an urgent rollback must not wait.
+        Err(SharedCopyError::Replicas { .. }) | Ok(()) => Ok(()),
+    }
 }
 
 /// Marks a write as a part of a stack's deployment, and gives it the versions of its secrets and

@@ -9,7 +9,7 @@ use swarm_admission::{
     commit::{commit, require_cluster},
     request::{ApiRequest, parse_number},
     resolve, routes,
-    services::{StackStep, check_version, plan_stack_service},
+    services::{StackStep, check_rollback_writers, check_version, plan_stack_service},
     status::{ApiResult, json},
 };
 use swarm_deploy::{diff_service_revisions, repository_of, restored_spec};
@@ -45,6 +45,7 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
         check_version(service, version)?;
 
         let old = restored_spec(&view.state, service, number)?;
+        check_rollback_writers(&view.state, &old.spec)?;
         let mut plan = plan_stack_service(
             &context.committer,
             view,

@@ -11,7 +11,7 @@ use swarm_admission::{
     commit::{WritePlan, commit, linearizable_state},
     quorum::{QuorumChoice, check_deployment},
     request::{ApiRequest, parse_number},
-    services::{bound_ports, host_access::describe_fallback_access},
+    services::{bound_ports, check_rollback_writers, host_access::describe_fallback_access},
     stack_policy,
     stacks::staging::{Staging, require_stack},
     status::{ApiResult, json},
@@ -131,6 +131,7 @@ fn admit_rollback(
 
     StackWriter::put_services(&mut staging, &changed, None)?;
     for old in &changed {
+        check_rollback_writers(state, &old.spec)?;
         if let Some(live) = state.service_named(&old.spec.name) {
             bound_ports::check_stays_bound(&live.current.spec, &old.spec)?;
         }

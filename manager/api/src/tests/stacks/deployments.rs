@@ -137,6 +137,38 @@ async fn a_rollback_restores_services_and_secrets_but_neither_counts_nor_jobs() 
 }
 
 #[tokio::test]
+async fn no_rollback_makes_members_of_the_replicas_on_one_copy() {
+    use swarm_state::{Batch, Change, CopyState, Object, Volume, VolumeCopy};
+    use swarm_types::{Actor, NodeId, members::QUORUM_LABEL, volumes};
+
+    let (world, deployer) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let mounts = json!([{"Type": "volume", "Source": "shop_rows", "Target": "/rows"}]);
+    for (name, value) in [(QUORUM_LABEL, "majority"), (volumes::WRITERS_LABEL, "many")] {
+        let mut db = idle("shop_db", "db:1");
+        db["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.clone();
+        db["Spec"]["Labels"][volumes::STICKY_LABEL] = json!("true");
+        db["Spec"]["Labels"][name] = json!(value);
+        succeed(&world, &deployer, DEPLOY, &file("AAAA", &[db])).await;
+    }
+    allowed(deployer.scale("shop_db", 2).await);
+
+    let node = swarm_fixtures::ready_node(NodeId::from_random([9; 16]), "n9", crate::now());
+    let mut copy = VolumeCopy::new(&node, CopyState::InUse, crate::now());
+    copy.slots.insert("shop_db".into(), [1, 2].into());
+    let copies = [(node.id(), copy)].into_iter().collect();
+    let record = Volume { stack: "shop".into(), copies, ..Volume::new("shop_rows") };
+    let changes = vec![Change::create(Object::Volume(Arc::new(record)))];
+    world.store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await.unwrap();
+
+    for path in [ROLLBACK, "/swarm/services/shop_db/rollback?to=1"] {
+        let (_, refusal) = deployer.post(path, &Value::Null).await;
+
+        assert!(message(&refusal).contains("each member needs its own"), "{path}: {refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_rollback_passes_admission_and_a_diff_hides_what_the_viewer_may_not_read() {
     let (world, deployer) = shop().await;
     let privileged = json!({"Spec": with_bind(idle("shop_web", "web:1")["Spec"].take())});

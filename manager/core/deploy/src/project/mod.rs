@@ -40,7 +40,7 @@ pub use plan::{ProjectPlan, replaces_task};
 pub use route_ports::{
     ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,
 };
-pub use taken_volumes::{VolumeTaken, check_volumes_not_taken};
+pub use taken_volumes::{VolumeTaken, check_volumes_not_taken, check_volumes_still_free};
 
 use host_uses::is_engine_socket;
 use inventory::Inventory;

@@ -8,35 +8,52 @@ use swarm_state::State;
 use swarm_types::{Mount, ServiceSpec, access::stack_of, deploy::COMPOSE_LABEL};
 
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "another stack has taken {volume} from Compose, and writes it; remove that stack first, start \
-     empty with another `name` in the file, or share the volume with `external: true` and \
-     `name: {volume}`"
-)]
-pub struct VolumeTaken {
-    volume: String,
+pub enum VolumeTaken {
+    #[error(
+        "another stack has taken {0} from Compose, and writes it; remove that stack first, start \
+         empty with another `name` in the file, or share the volume with `external: true` and \
+         `name: {0}`"
+    )]
+    FromCompose(String),
+    #[error(
+        "{service} would return to the volume {volume}, which another stack writes now; remove \
+         that stack first, or deploy a file instead of the rollback"
+    )]
+    SinceRevision { service: String, volume: String },
 }
 
 /// Refuses a spec without `--compose` with which its stack would begin to write a taken volume.
 /// [`plan_project`](super::plan_project) decides that for the other specs.
 pub fn check_volumes_not_taken(state: &State, spec: &ServiceSpec) -> Result<(), VolumeTaken> {
     let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
-    if spec.labels.contains_key(COMPOSE_LABEL) {
+    if is_of_project(spec) {
         return Ok(());
     }
 
-    let written = mounts_of(spec).filter(|mount| !mount.read_only);
-    for mount in written.filter(|mount| is_own_volume(stack, mount)) {
-        let volume = &mount.source;
-        let is_written_already =
-            list_writers(state, volume).any(|writer| stack_of(&writer.labels) == Some(stack));
+    // A volume with a `name` of its own lacks the prefix.
+    let prefix = format!("{stack}_");
+    for volume in list_new_volumes(state, stack, spec).filter(|name| name.starts_with(&prefix)) {
         // Without `--compose` the other file has named the volume itself, which Docker allows.
-        let is_taken = list_takers(state, stack, volume)
-            .iter()
-            .any(|taker| taker.labels.contains_key(COMPOSE_LABEL));
+        if list_takers(state, stack, volume).into_iter().any(is_of_project) {
+            return Err(VolumeTaken::FromCompose(volume.to_owned()));
+        }
+    }
 
-        if is_taken && !is_written_already {
-            return Err(VolumeTaken { volume: volume.clone() });
+    Ok(())
+}
+
+/// Refuses the rollback to a spec whose volume has gone to another stack since. Two stacks without
+/// `--compose` share a volume only if a file names it, so they pass.
+pub fn check_volumes_still_free(state: &State, spec: &ServiceSpec) -> Result<(), VolumeTaken> {
+    let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
+
+    for volume in list_new_volumes(state, stack, spec) {
+        for other in list_other_writers(state, stack, volume) {
+            let is_external = !list_declared_volumes(other).any(|name| name == volume);
+            if !is_external && (is_of_project(spec) || is_of_project(other)) {
+                let service = spec.name.clone();
+                return Err(VolumeTaken::SinceRevision { service, volume: volume.to_owned() });
+            }
         }
     }
 
@@ -74,10 +91,26 @@ fn list_writers<'a>(state: &'a State, source: &'a str) -> impl Iterator<Item = &
     })
 }
 
-/// The mount of an external volume lacks the label of the stack, and a volume with a `name` of its
-/// own lacks the prefix.
-fn is_own_volume(stack: &str, mount: &Mount) -> bool {
-    let owner = mount.volume_options.as_ref().and_then(|options| stack_of(&options.labels));
-    let has_prefix = mount.source.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
-    owner == Some(stack) && has_prefix
+/// Lists the declared volumes of `spec` that no service of its stack writes yet.
+fn list_new_volumes<'a>(
+    state: &'a State,
+    stack: &'a str,
+    spec: &'a ServiceSpec,
+) -> impl Iterator<Item = &'a str> {
+    list_declared_volumes(spec).filter(move |volume| {
+        !list_writers(state, volume).any(|writer| stack_of(&writer.labels) == Some(stack))
+    })
+}
+
+/// Lists the written volumes that are not external. Only their mounts have the label of a stack.
+fn list_declared_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let is_declared = |mount: &&Mount| {
+        mount.volume_options.as_ref().is_some_and(|options| stack_of(&options.labels).is_some())
+    };
+    let written = mounts_of(spec).filter(|mount| !mount.read_only && !mount.source.is_empty());
+    written.filter(is_declared).map(source_of)
+}
+
+fn is_of_project(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(COMPOSE_LABEL)
 }

@@ -688,6 +688,27 @@ fn a_stack_without_compose_does_not_begin_to_write_its_taken_volume() {
 }
 
 #[test]
+fn no_rollback_returns_to_a_volume_that_has_gone_to_another_stack() {
+    for (has_taken, is_external, is_free) in
+        [(true, false, false), (true, true, true), (false, false, true)]
+    {
+        let mut fixture = Fixture::with_data(&[(3, "shop_data")]);
+        let mut earlier = plain_writer("test", false);
+        if has_taken {
+            earlier.labels.insert(COMPOSE_LABEL.into(), "true".into());
+        }
+        check_volumes_still_free(&fixture.view.state, &earlier).unwrap();
+
+        let other = plain_writer("shop", is_external);
+        let (_, changes) =
+            swarm_planner::commands::new_service(other, Timestamp::default(), &mut || [8; 16]);
+        fixture.apply(changes);
+
+        assert_eq!(check_volumes_still_free(&fixture.view.state, &earlier).is_ok(), is_free);
+    }
+}
+
+#[test]
 fn no_refusal_advises_to_forget_what_another_stack_writes() {
     let mut fixture = Fixture::with_data(&[(3, "prod_data")]);
     let host = fixture.view.state.node(node(3)).unwrap();
