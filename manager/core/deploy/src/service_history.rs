@@ -2,7 +2,7 @@
 
 use crate::{
     diff::diff_services,
-    history::{RevisionError, is_rejected_canary},
+    history::{RevisionError, count_of, is_rejected_canary, limit_to_writers, with_count},
 };
 use std::sync::Arc;
 use swarm_access::View;
@@ -63,7 +63,9 @@ pub fn restored_spec(
 
     let revision = find_revision(service, &revisions, number, is_default)?;
     let number = revision.api.number;
-    let mut stored = with_current_count(service, revision);
+    let mut stored = revision.stored.clone();
+    let live = &service.current.spec;
+    stored.spec = with_count(&stored.spec, limit_to_writers(count_of(live), live, &stored.spec));
 
     // A rollback to the newest revision would promote its canary, or resume its failed update.
     if number == revisions[0].api.number {

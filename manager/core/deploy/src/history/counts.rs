@@ -2,7 +2,12 @@
 
 use super::{count_of, revision_of};
 use swarm_state::{Service, ServiceBaseline, Stack, State};
-use swarm_types::{autoscale::AutoscalePolicy, deploy::Outcome};
+use swarm_types::{
+    ServiceSpec,
+    autoscale::AutoscalePolicy,
+    deploy::Outcome,
+    volumes::{VolumeWriters, writers_label},
+};
 
 pub(crate) fn baseline_of(service: &Service) -> ServiceBaseline {
     let spec = &service.current.spec;
@@ -46,4 +51,22 @@ pub(super) fn rollback_count(
         None if is_stopped_by_file => recorded,
         None => count,
     }
+}
+
+/// Lowers the count that a rollback keeps to that of the `restored` spec, if the rollback ends the
+/// sharing of a copy. For example, `--compose` has set `one` for a single replica, and `many` for
+/// the three of the next file. All three would stay on a copy that allows one writer.
+pub(crate) fn limit_to_writers(
+    kept: Option<u64>,
+    live: &ServiceSpec,
+    restored: &ServiceSpec,
+) -> Option<u64> {
+    let ends_sharing = writers_label(&live.labels) == Some(VolumeWriters::Many)
+        && writers_label(&restored.labels) == Some(VolumeWriters::One);
+    if !ends_sharing {
+        return kept;
+    }
+
+    let recorded = count_of(restored).unwrap_or(1).max(1);
+    kept.map(|kept| kept.min(recorded))
 }

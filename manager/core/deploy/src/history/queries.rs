@@ -6,7 +6,7 @@ use super::{
         capture_service, changed_payloads, changed_services, count_of, current_payload_versions,
         is_same_revision, is_same_service, with_count, with_rotations,
     },
-    counts::rollback_count,
+    counts::{limit_to_writers, rollback_count},
     revision_of, stack_services, visible_stack,
 };
 use crate::{diff::list_new_fields, diff_services, order::is_job};
@@ -198,7 +198,8 @@ pub fn plan_rollback(
         }
 
         let Some(live) = state.service_named(&spec.name) else { continue };
-        *spec = with_count(spec, rollback_count(state, stack, live, count_of(spec)));
+        let kept = rollback_count(state, stack, live, count_of(spec));
+        *spec = with_count(spec, limit_to_writers(kept, &live.current.spec, spec));
 
         let live = &live.current;
         // The old credentials may have expired. `None` keeps the current ones.

@@ -21,6 +21,19 @@ fn a_rollback_undoes_the_count_of_a_failed_file() {
 }
 
 #[test]
+fn a_rollback_to_one_writer_takes_the_further_replicas_along() {
+    let mut world = World::deployed("db=1 writers:one");
+    assert_eq!(world.deploy("db=2 x3 writers:many"), "succeeded");
+    let service = world.state.service_named("db").unwrap();
+    let restored = restored_spec(&world.state, service, None).unwrap();
+
+    world.roll_back();
+
+    assert_eq!((&*world.finish(), world.running("db")), ("succeeded", vec!["1"]));
+    assert_eq!(restored.spec.mode.replicated.as_ref().unwrap().replicas, Some(1));
+}
+
+#[test]
 fn a_rollback_starts_what_the_file_has_stopped_and_keeps_the_count_of_a_client() {
     for (file, by_hand, expected) in
         [("web=2 x0", "web=2 x0", 1), ("web=2", "web=2 x0", 0), ("web=2 x0", "web=2 x3", 3)]

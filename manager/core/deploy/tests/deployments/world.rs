@@ -103,6 +103,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                     spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
                         json!([{"Type": "bind", "Source": "/srv", "Target": "/data"}]);
                 }
+                "writers" => spec["Labels"][volumes::WRITERS_LABEL] = json!(service),
                 "port" => {
                     spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]})
                 }
