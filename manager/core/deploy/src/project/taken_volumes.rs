@@ -5,7 +5,12 @@
 
 use super::mounts::{mounts_of, source_of};
 use swarm_state::State;
-use swarm_types::{Mount, ServiceSpec, access::stack_of, deploy::COMPOSE_LABEL};
+use swarm_types::{
+    Mount, ServiceSpec,
+    access::stack_of,
+    claims::{DataClaim, Storage},
+    deploy::{COMPOSE_LABEL, tied_node},
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeTaken {
@@ -16,10 +21,10 @@ pub enum VolumeTaken {
     )]
     FromCompose(String),
     #[error(
-        "{service} would return to the volume {volume}, which another stack writes now; remove \
+        "{service} would return to {data}, which another stack writes now; remove \
          that stack first, or deploy a file instead of the rollback"
     )]
-    SinceRevision { service: String, volume: String },
+    SinceRevision { service: String, data: String },
 }
 
 /// Refuses a spec without `--compose` with which its stack would begin to write a taken volume.
@@ -42,22 +47,55 @@ pub fn check_volumes_not_taken(state: &State, spec: &ServiceSpec) -> Result<(), 
     Ok(())
 }
 
-/// Refuses the rollback to a spec whose volume has gone to another stack since. Two stacks without
+/// Refuses the rollback to a spec whose volume or folder has gone to another stack since. Two stacks without
 /// `--compose` share a volume only if a file names it, so they pass.
 pub fn check_volumes_still_free(state: &State, spec: &ServiceSpec) -> Result<(), VolumeTaken> {
     let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
 
-    for volume in list_new_volumes(state, stack, spec) {
-        for other in list_other_writers(state, stack, volume) {
-            let is_external = !list_declared_volumes(other).any(|name| name == volume);
-            if !is_external && (is_of_project(spec) || is_of_project(other)) {
-                let service = spec.name.clone();
-                return Err(VolumeTaken::SinceRevision { service, volume: volume.to_owned() });
-            }
+    match find_lost_volume(state, stack, spec).or_else(|| find_lost_bind(state, stack, spec)) {
+        Some(data) => {
+            Err(VolumeTaken::SinceRevision { service: spec.name.clone(), data: data.to_owned() })
         }
+        None => Ok(()),
+    }
+}
+
+fn find_lost_volume<'a>(
+    state: &'a State,
+    stack: &'a str,
+    spec: &'a ServiceSpec,
+) -> Option<&'a str> {
+    list_new_volumes(state, stack, spec).find(|volume| {
+        list_other_writers(state, stack, volume).any(|other| {
+            let is_declared = list_declared_volumes(other).any(|name| name == *volume);
+            is_declared && (is_of_project(spec) || is_of_project(other))
+        })
+    })
+}
+
+/// A spec no longer tells `./data` from an absolute path, so each path counts that two projects
+/// would write.
+fn find_lost_bind<'a>(state: &'a State, stack: &'a str, spec: &'a ServiceSpec) -> Option<&'a str> {
+    // A log shipper on each node binds `/var/log`.
+    let has_own_folders = |spec: &ServiceSpec| is_of_project(spec) && !spec.mode.is_global();
+    if !has_own_folders(spec) {
+        return None;
     }
 
-    Ok(())
+    let binds = DataClaim::of_spec(spec).filter(|claim| claim.storage == Storage::Bind);
+    binds.filter(|claim| claim.writes()).map(DataClaim::source).find(|path| {
+        let mut others = list_other_writers(state, stack, path);
+        !is_written_by(state, stack, path)
+            && others.any(|other| has_own_folders(other) && may_share_node(spec, other))
+    })
+}
+
+/// Another node has other files under the same path.
+fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    match (tied_node(&one.task_template), tied_node(&other.task_template)) {
+        (Some(one), Some(other)) => one == other,
+        _ => true,
+    }
 }
 
 /// Lists the services of other stacks that write a volume of `stack`, and had it first.
@@ -97,9 +135,11 @@ fn list_new_volumes<'a>(
     stack: &'a str,
     spec: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a str> {
-    list_declared_volumes(spec).filter(move |volume| {
-        !list_writers(state, volume).any(|writer| stack_of(&writer.labels) == Some(stack))
-    })
+    list_declared_volumes(spec).filter(move |volume| !is_written_by(state, stack, volume))
+}
+
+fn is_written_by(state: &State, stack: &str, source: &str) -> bool {
+    list_writers(state, source).any(|writer| stack_of(&writer.labels) == Some(stack))
 }
 
 /// Lists the written volumes that are not external. Only their mounts have the label of a stack.

@@ -709,6 +709,22 @@ fn no_rollback_returns_to_a_volume_that_has_gone_to_another_stack() {
 }
 
 #[test]
+fn no_rollback_returns_to_a_folder_that_has_gone_to_another_project() {
+    let mut fixture = Fixture::with_data(&[(1, "/app/db")]);
+    let stack = fixture.expect("n1", "./db", "");
+    let earlier = &stack.services[0].spec;
+    check_volumes_still_free(&fixture.view.state, earlier).unwrap();
+
+    let mut other = stack.clone();
+    other.services[0].spec.name = "prod_s0".into();
+    other.services[0].spec.labels.insert(STACK_LABEL.into(), "prod".into());
+    fixture.store(&other);
+
+    let error = check_volumes_still_free(&fixture.view.state, earlier).unwrap_err();
+    assert!(error.to_string().contains("would return to /app/db"), "{error}");
+}
+
+#[test]
 fn no_refusal_advises_to_forget_what_another_stack_writes() {
     let mut fixture = Fixture::with_data(&[(3, "prod_data")]);
     let host = fixture.view.state.node(node(3)).unwrap();
