@@ -128,11 +128,15 @@ pub(super) fn find_final_cause(
     }
 
     let Some(node) = pass.planning.node(task.node_id) else { return Some(StopCause::NodeRemoved) };
+    // A node may return and be drained between two passes. Its task then returns first, so that the
+    // drain respects the quorum of its service.
+    let has_returned = task.is_absent() && pass.is_node_alive(task.node_id);
+    let is_drained =
+        node.api.spec.availability == Availability::Drain && !pass.planning.reboots.keeps(task);
+
     if has_left_swarm(&node.api) {
         Some(StopCause::NodeRemoved)
-    } else if node.api.spec.availability == Availability::Drain
-        && !pass.planning.reboots.keeps(task)
-    {
+    } else if is_drained && !has_returned {
         Some(StopCause::Drain)
     } else if is_superseded(pass, key, task) {
         Some(StopCause::Superseded)

@@ -97,6 +97,19 @@ fn without_second_member() -> World {
 }
 
 #[test]
+fn the_quorum_holds_a_member_whose_node_returns_and_is_drained_within_one_pass() {
+    let mut world = without_second_member();
+    world.down("n3");
+    world.settle();
+
+    world.node_state("n3", NodeState::Ready);
+    world.drain("n3");
+    world.settle();
+
+    assert_eq!(healthy(&world, "db"), 2, "{}", world.tasks("db"));
+}
+
+#[test]
 fn a_second_drain_waits_for_the_first_member_and_says_why() {
     let mut world = without_second_member();
     let reason = "the quorum of db is 2, and stopping db.3 would leave 1 healthy: db.2 on n2 is \
