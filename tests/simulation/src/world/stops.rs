@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use swarm_state::{Service, State, Task};
+use swarm_state::{CopyState, Service, State, Task};
 use swarm_types::{Availability, NodeState, TaskId, TaskState, placement::NEVER_WITH_LABEL};
 
 /// Covers the five seconds in which a broken session still looks open, the drain of the task's
@@ -82,14 +82,17 @@ pub(super) fn is_stop_requested(state: &State, task: &Task) -> bool {
         || spec.labels.contains_key(NEVER_WITH_LABEL);
     let is_updated = task.spec != service.current.template || service.rollout.is_some();
     let is_drained = node.api.spec.availability == Availability::Drain;
-    let mut mounts =
-        spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-    let may_follow_volume = mounts.next().is_some() && state.volumes().active_moves().count() > 0;
+    let mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let may_follow_volume =
+        mounts.clone().next().is_some() && state.volumes().active_moves().count() > 0;
+    let mut volumes = mounts.filter_map(|mount| state.volumes().named(&mount.source));
+    let is_forgotten = volumes.any(|volume| volume.state_on(node.id()) == Some(CopyState::Kept));
 
     depends_on_others
         || is_updated
         || is_drained
         || may_follow_volume
+        || is_forgotten
         || task.has_open_relocation()
         || has_surplus_slots(state, service)
 }
