@@ -15,6 +15,7 @@
 
 mod bug;
 mod canary;
+mod changes;
 mod checks;
 mod client;
 mod data;

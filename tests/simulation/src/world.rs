@@ -494,6 +494,7 @@ impl World {
                 let setups = self.hosts.iter().map(|host| &host.manager_setup);
                 let disks = setups.map(|setup| (setup.raft_id, &setup.disk));
                 self.memberships.check_synced(running.raft.raft_id, state.applied(), disks)?;
+                crate::changes::log_changes(&self.newest, &state);
                 checks::check(&self.newest, &state)?;
                 self.absences.check(&self.newest, &state)?;
                 self.members.check(&self.newest, &state)?;
