@@ -48,6 +48,11 @@ pub(super) fn check_sidecars(world: &mut World) -> Result<(), String> {
 
 /// The world updates no sidecar, so only the end or a restart of its primary justifies a stop.
 pub(super) fn check_stop(world: &World, host_index: usize, sidecar: &Task) -> Result<(), String> {
+    // The managers have ended both tasks, so the agent stops their containers at the same time.
+    if sidecar.status.state == TaskState::Orphaned {
+        return Ok(());
+    }
+
     let engine = &world.hosts[host_index].agent_setup.engine;
     match sidecar.primary().filter(|primary| {
         engine.running().contains(primary) && !engine.has_left_behind(*primary, sidecar.id)
