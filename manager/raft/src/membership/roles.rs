@@ -44,7 +44,7 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     };
     let mut steps: Vec<Step> = state.nodes().filter_map(|n| role_update(n)).collect();
 
-    let unrecorded = peers.iter().filter(|peer| is_unrecorded_voter(state, peers, peer));
+    let unrecorded = peers.iter().filter(|peer| is_unrecorded_voter(state, peer));
     steps.extend(unrecorded.map(|peer| Step::RecordVoter {
         node: peer.node_id,
         raft_id: peer.raft_id,
@@ -73,14 +73,15 @@ pub(crate) fn plan(state: &State, peers: &[Peer]) -> Vec<Step> {
     steps
 }
 
-fn is_unrecorded_voter(state: &State, peers: &[Peer], peer: &Peer) -> bool {
+fn is_unrecorded_voter(state: &State, peer: &Peer) -> bool {
     let Some(node) = state.node(peer.node_id) else { return false };
     if !peer.voter || node.api.spec.role != Role::Manager {
         return false;
     }
 
-    // After a rebuild the node still has the id of its removed member.
-    !peers.iter().any(|other| Some(other.raft_id) == node.raft_id)
+    // A node with another id may be forcing a new cluster. That command replaces the id together
+    // with the epoch, and takes a current id for a sign that it has done so.
+    node.raft_id.is_none()
 }
 
 #[cfg(test)]
@@ -151,12 +152,26 @@ mod tests {
 
     #[test]
     fn a_voter_whose_join_was_interrupted_is_recorded() {
-        let leader = Peer { raft_id: 9, ..peer(1, true, true) };
-        let learner = Peer { raft_id: 8, voter: false, ..peer(2, false, true) };
+        let mut state = state(&[(1, M, M), (2, M, M)]);
+        let changes = [1, 2].map(|n| {
+            let node = Node { raft_id: None, ..Node::clone(state.node(id(n)).unwrap()) };
+            Change::update(Object::Node(Arc::new(node)))
+        });
+        let batch = Batch { by: Actor::Operator, guards: vec![], changes: changes.into() };
+        assert!(state.apply(2, vec![batch]).results[0].is_ok());
+        let learner = Peer { voter: false, ..peer(2, false, true) };
 
-        let steps = text(&[(1, M, M), (2, M, M)], &[leader, learner]);
+        let steps = plan(&state, &[peer(1, true, true), learner]);
 
-        assert_eq!(steps, "record 1 as 9");
+        let addr = "10.0.0.1:2377".to_owned();
+        assert_eq!(steps, [Step::RecordVoter { node: id(1), raft_id: 1, addr }]);
+    }
+
+    #[test]
+    fn the_new_member_of_a_forced_cluster_is_not_recorded() {
+        let forced = Peer { raft_id: 9, ..peer(1, true, true) };
+
+        assert_eq!(text(&[(1, M, M)], &[forced]), "");
     }
 
     #[test]
