@@ -293,6 +293,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
         raft.initialize(Member { node_id: node_id(setup.host_index), addr: own.clone() })
             .await
             .expect("a group of one");
+
         let store = raft.store();
         store.leadership().wait_for(Leadership::is_own).await.expect("consensus");
         if store.state().cluster().is_none() {
@@ -315,6 +316,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
             raft_id: setup.raft_id,
             addr: own,
         };
+
         let mut targets = setup.join.clone();
         let is_recorded = || {
             let state = raft.store().state();
@@ -328,6 +330,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
                 Err(RpcError::Status { leader: Some(leader), .. }) => targets.insert(0, leader),
                 Err(_) => {}
             }
+
             targets.push(first);
             let unknown = Vec::from_iter(
                 raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)),
@@ -336,6 +339,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
             tokio::time::sleep(JOIN_RETRY).await;
         }
     }
+
     raft.until_member().await.expect("consensus");
     *setup.joined.lock().expect("the lock is not poisoned") = true;
     true
