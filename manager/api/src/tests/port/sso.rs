@@ -125,7 +125,7 @@ async fn no_credential_outlasts_the_login_of_an_admin_of_the_cluster() {
 
 #[tokio::test]
 async fn an_expired_login_reads_the_outcome_of_its_deployment_on_a_new_connection() {
-    let world = World::new();
+    let mut world = World::new();
     let dialer = Dialer::listen(&world).await;
     let job = log_in_job(&world, of_cluster("admin")).await;
     let mut service = spec("shop_web");
@@ -135,6 +135,9 @@ async fn an_expired_login_reads_the_outcome_of_its_deployment_on_a_new_connectio
     assert!(status.is_success(), "{body}");
 
     expire(&world, "job").await;
+    // The manager restarts. Its former port may not have noticed yet that the command has ended.
+    world.port = Port::new(world.context.clone());
+    let dialer = Dialer::listen(&world).await;
 
     assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/deployment", Value::Null).await.0, 200);
     assert_eq!(dialer.call(&job, "GET /swarm/stacks/shop/source", Value::Null).await.0, 401);
