@@ -1379,7 +1379,7 @@ paths:
       x-served-by: manager
   /swarm/services/{id}/rollback:
     post:
-      description: It keeps the number of replicas, and refuses a job.
+      description: It refuses a job. It keeps the number of replicas, unless `swarm.volume.writers` returns from `many` to `one`.
       operationId: rollBackService
       parameters:
       - in: path

@@ -170,7 +170,7 @@ pub(crate) struct ScaleArgs {
 pub(crate) struct RollbackArgs {
     #[command(flatten)]
     quorum: QuorumFlag,
-    /// Return to this revision of the history, and keep the number of replicas
+    /// Return to this revision of the history, and keep the number of replicas unless the revision allows only one writer
     #[arg(long, value_name = "uint")]
     to: Option<u64>,
     #[command(flatten)]

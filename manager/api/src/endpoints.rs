@@ -431,7 +431,8 @@ declare_endpoints! {
     /// - 200: The service if it differs. The count is no part of a revision.
     endpoint("GET", "/swarm/services/{id}/diff", "service.diff", Right::Read, Read(revisions::diff))
         => diff_service_revisions() -> 200 Vec<ObjectChange>;
-    /// Return a service to a revision. It keeps the number of replicas, and refuses a job.
+    /// Return a service to a revision. It refuses a job. It keeps the number of replicas,
+    /// unless `swarm.volume.writers` returns from `many` to `one`.
     /// - `to` (integer): The default is the last other revision that succeeded.
     /// - `version` (integer): Refuses if the spec changed after this version.
     endpoint("POST", "/swarm/services/{id}/rollback", "service.rollback", Deploy, Write(|c, r| revisions::restore(c, r).boxed()))
