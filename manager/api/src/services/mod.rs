@@ -8,22 +8,23 @@ pub(crate) mod revisions;
 pub(crate) mod schedules;
 pub(crate) mod tasks;
 
-use crate::{Context, networks};
+use crate::{Context, networks, volumes::project_survey::check_returning_writers};
 use adopted_mounts::reverted_mount_warnings;
 use detected_port::check_detected_port;
 use http::StatusCode;
 use serde::Serialize;
 use swarm_access::View;
 use swarm_admission::{
-    commit::{WritePlan, commit, require_cluster},
+    commit::{WritePlan, commit, linearizable_state, require_cluster},
     ineffective,
-    pipeline::{StatelessSteps as _, admit, admit_valid},
+    pipeline::{StatelessSteps as _, admit, admit_valid, plan_write},
     request::ApiRequest,
     resolve,
     routes::route_warnings,
     services::{CreateService, UpdateService, check_version, mode_name},
     status::{ApiResult, empty, json},
 };
+use swarm_deploy::rollback_target;
 use swarm_engine_api::Filters;
 use swarm_planner::{
     canary::{canary_status, promote_canary},
@@ -112,9 +113,32 @@ pub(crate) struct UpdateResponse {
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;
     check_detected_port(context, request, &update).await?;
+    check_rollback(context, request, &update).await?;
 
     let output = admit_valid(&context.committer, request, update).await?;
     respond_to_update(context, request, output)
+}
+
+/// Covers `rollback=previous`, and lets other updates pass.
+async fn check_rollback(
+    context: &Context,
+    request: &ApiRequest,
+    update: &UpdateService,
+) -> ApiResult<()> {
+    if update.sent_spec().is_some() {
+        return Ok(());
+    }
+
+    // Admission reports its own refusals afterwards, and such a request must cause no survey.
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    if plan_write(update, &context.committer, &view, &request.target).is_err() {
+        return Ok(());
+    }
+
+    match rollback_target(&view.state, resolve::service(&view, &request.target)?)? {
+        Some(target) => check_returning_writers(context, &view, &[&target.stored.spec]).await,
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn respond_to_update(

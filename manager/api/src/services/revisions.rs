@@ -1,12 +1,12 @@
 //! Handles the history of a service.
 
 use super::respond_to_update;
-use crate::Context;
+use crate::{Context, volumes::project_survey::check_returning_writers};
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_admission::{
-    commit::{commit, require_cluster},
+    commit::{commit, linearizable_state, require_cluster},
     request::{ApiRequest, parse_number},
     resolve, routes,
     services::{StackStep, check_rollback_writers, check_version, plan_stack_service},
@@ -72,6 +72,13 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
 
         Ok(plan)
     };
+
+    // The commit reports a refusal, which must cause no survey.
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    if plan_write(&view).is_ok() {
+        let old = restored_spec(&view.state, resolve::service(&view, &request.target)?, number)?;
+        check_returning_writers(context, &view, &[&old.spec]).await?;
+    }
 
     let _lock = context.committer.ports_lock.lock().await;
     respond_to_update(context, request, commit(&context.committer, request, plan_write).await?)

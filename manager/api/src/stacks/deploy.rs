@@ -2,7 +2,7 @@
 //! also holds its first steps.
 
 use super::plan::{ProjectFacts, check_base, describe_base, dry_run, placement_warnings};
-use crate::Context;
+use crate::{Context, volumes::project_survey::check_returning_writers};
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
@@ -91,9 +91,17 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
 
 /// `POST /swarm/stacks/{id}/rollback`
 pub(crate) async fn roll_back(context: &Context, request: &ApiRequest) -> ApiResult {
-    if request.query.strict_flag("dry-run")? {
-        let view = request.authorize(linearizable_state(&context.store).await?)?;
-        return json(StatusCode::OK, &admit_rollback(context, &view, request)?.plan);
+    let is_dry_run = request.query.strict_flag("dry-run")?;
+    let view = request.authorize(linearizable_state(&context.store).await?)?;
+    let admitted = admit_rollback(context, &view, request);
+
+    // A refusal follows below, and must cause no survey.
+    if let Ok(admitted) = &admitted {
+        let specs = admitted.revision.services.iter().map(|service| &*service.spec);
+        check_returning_writers(context, &view, &Vec::from_iter(specs)).await?;
+    }
+    if is_dry_run {
+        return json(StatusCode::OK, &admitted?.plan);
     }
 
     let name = &request.target;

@@ -3,10 +3,13 @@
 use super::list::{ask_each_node, reserve_list};
 use crate::Context;
 use swarm_access::View;
-use swarm_admission::status::ApiResult;
-use swarm_deploy::{Surveys, survey_request};
+use swarm_admission::{ApiError, status::ApiResult};
+use swarm_deploy::{ReturningWriters, Surveys, survey_request};
 use swarm_nodes::streams::volumes::survey_project;
-use swarm_types::deploy::StackSpec;
+use swarm_types::{
+    ServiceSpec,
+    deploy::{StackSpec, SurveyRequest},
+};
 
 pub(crate) async fn survey_nodes(
     context: &Context,
@@ -14,7 +17,33 @@ pub(crate) async fn survey_nodes(
     stack: &str,
     spec: &StackSpec,
 ) -> ApiResult<Surveys> {
-    let Some(request) = survey_request(view, stack, spec) else { return Ok(Surveys::new()) };
+    match survey_request(view, stack, spec) {
+        Some(request) => collect_surveys(context, view, &request).await,
+        None => Ok(Surveys::new()),
+    }
+}
+
+/// Refuses the rollback to `specs` if it would write data beside a container that is no task. Each
+/// rollback that a client asks for calls this first, because admission cannot wait for a node.
+pub(crate) async fn check_returning_writers(
+    context: &Context,
+    view: &View,
+    specs: &[&ServiceSpec],
+) -> ApiResult<()> {
+    let Some(writers) = ReturningWriters::find(view, specs.iter().copied()) else { return Ok(()) };
+
+    let surveys = collect_surveys(context, view, &writers.to_request(view)).await?;
+    match writers.explain_other_writer(view, &surveys) {
+        Some(message) => Err(ApiError::failed_precondition(message)),
+        None => Ok(()),
+    }
+}
+
+async fn collect_surveys(
+    context: &Context,
+    view: &View,
+    request: &SurveyRequest,
+) -> ApiResult<Surveys> {
     let Some(access) = &context.node_access else {
         return Ok(view
             .state

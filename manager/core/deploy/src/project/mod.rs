@@ -9,6 +9,7 @@
 //! `host_uses` lists what else means "this host". `writers` finds a container that still writes.
 //! `containers` keeps the files and the anonymous volumes of the containers.
 //! `taken_volumes` keeps a second stack from writing what the first has taken from Compose.
+//! `returning_writers` applies `writers` to a rollback.
 //! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
 //! The result is ordinary specs, which pass admission like all others.
 //!
@@ -29,6 +30,7 @@ mod images;
 mod inventory;
 mod mounts;
 mod plan;
+mod returning_writers;
 mod route_ports;
 mod sources;
 mod taken_volumes;
@@ -37,6 +39,7 @@ mod writers;
 pub use images::plan_images;
 pub use inventory::{Surveys, survey_request};
 pub use plan::{ProjectPlan, replaces_task};
+pub use returning_writers::ReturningWriters;
 pub use route_ports::{
     ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,
 };

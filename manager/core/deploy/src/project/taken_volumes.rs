@@ -3,7 +3,7 @@
 //! For example, the stack `test` has taken `prod_db`. The file of the stack `prod` declares the
 //! volume `db`, which is `prod_db` too. Neither file asks for two databases on one directory.
 
-use super::mounts::{mounts_of, source_of};
+use super::mounts::{bound_path, mounts_of, source_of};
 use swarm_state::State;
 use swarm_types::{
     Mount, ServiceSpec,
@@ -47,8 +47,8 @@ pub fn check_volumes_not_taken(state: &State, spec: &ServiceSpec) -> Result<(), 
     Ok(())
 }
 
-/// Refuses the rollback to a spec whose volume or folder has gone to another stack since. Two stacks without
-/// `--compose` share a volume only if a file names it, so they pass.
+/// Refuses the rollback to a spec whose volume or folder has gone to another stack since. Two
+/// stacks without `--compose` share a volume only if a file names it, so they pass.
 pub fn check_volumes_still_free(state: &State, spec: &ServiceSpec) -> Result<(), VolumeTaken> {
     let Some(stack) = stack_of(&spec.labels) else { return Ok(()) };
 
@@ -91,7 +91,7 @@ fn find_lost_bind<'a>(state: &'a State, stack: &'a str, spec: &'a ServiceSpec) -
 }
 
 /// Another node has other files under the same path.
-fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub(super) fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     match (tied_node(&one.task_template), tied_node(&other.task_template)) {
         (Some(one), Some(other)) => one == other,
         _ => true,
@@ -125,7 +125,8 @@ pub(super) fn list_other_writers<'a>(
 fn list_writers<'a>(state: &'a State, source: &'a str) -> impl Iterator<Item = &'a ServiceSpec> {
     let specs = state.services().map(|service| &*service.current.spec);
     specs.filter(move |spec| {
-        mounts_of(spec).any(|mount| !mount.read_only && source_of(mount) == source)
+        let mut written = mounts_of(spec).filter(|mount| !mount.read_only);
+        written.any(|mount| source_of(mount) == source || bound_path(mount) == Some(source))
     })
 }
 
@@ -151,6 +152,6 @@ fn list_declared_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     written.filter(is_declared).map(source_of)
 }
 
-fn is_of_project(spec: &ServiceSpec) -> bool {
+pub(super) fn is_of_project(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(COMPOSE_LABEL)
 }

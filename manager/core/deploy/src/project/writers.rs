@@ -4,7 +4,11 @@
 //! Example: `docker compose stop` has left the container of `docker compose run -d db` running. The
 //! plan refuses to start `shop_db` on the same volume.
 
-use super::{inventory::Inventory, mounts::bound_path};
+use super::{
+    inventory::Inventory,
+    mounts::bound_path,
+    taken_volumes::{list_other_writers, may_share_node},
+};
 use std::{collections::BTreeSet, path::Path};
 use swarm_types::{
     NodeId, ServiceSpec,
@@ -15,18 +19,24 @@ use swarm_types::{
 
 /// Covers only the data that the stack begins to mount. `stack` has its labels and its ties.
 pub(super) fn explain_other_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
-    explain_compose_writer(inventory, stack).or_else(|| explain_standalone_writer(inventory, stack))
+    explain_compose_writer(inventory, stack)
+        .or_else(|| explain_standalone_writer(inventory, stack))
+        .or_else(|| explain_stack_writer(inventory, stack))
+}
+
+/// Lists the volumes and the paths, with the folder behind each volume with `o: bind`.
+pub(super) fn list_written_sources(stack: &StackSpec) -> BTreeSet<&str> {
+    let mut written = BTreeSet::new();
+    for claim in stack.services.iter().flat_map(|service| written_claims(&service.spec)) {
+        written.insert(claim.source());
+        written.extend(bound_path(claim.mount));
+    }
+    written
 }
 
 /// The tasks take the place of these containers, so no label allows both.
 fn explain_compose_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
-    let claims = stack.services.iter().flat_map(|service| written_claims(&service.spec));
-    let mut written = BTreeSet::new();
-    for claim in claims {
-        written.insert(claim.source());
-        written.extend(bound_path(claim.mount));
-    }
-
+    let written = list_written_sources(stack);
     let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
         written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)
     });
@@ -79,6 +89,33 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
             spec.name,
             advise_sharing(claim, &host)
         ));
+    }
+
+    None
+}
+
+/// A volume with `o: bind` looks like the stack's own. But one file, deployed as `test` and as
+/// `prod`, gives both of them the same `device`.
+fn explain_stack_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        for path in written_claims(spec).filter_map(|claim| bound_path(claim.mount)) {
+            let Some(claim) = find_exclusive_claim(spec, path) else { continue };
+            if inventory.is_mounted(path) || !inventory.may_read(path) {
+                continue;
+            }
+
+            let mut others = list_other_writers(inventory.state, inventory.stack, path);
+            if others.any(|other| may_share_node(spec, other)) {
+                return Some(format!(
+                    "service {}: another stack writes {path}, which is the `device` of {}; choose \
+                     another `device`, or add `:ro` to the mount at {}; if both must write, the \
+                     label {WRITERS_LABEL}=many allows that for all mounts of the service",
+                    spec.name,
+                    claim.source(),
+                    claim.mount.target
+                ));
+            }
+        }
     }
 
     None

@@ -242,14 +242,62 @@ fn any_container_that_writes_the_data_prevents_its_takeover() {
     }
 }
 
+/// Returns a stack whose volume `data` has `o: bind` and the device `/srv/db`.
+fn with_bound_volume(fixture: &Fixture) -> StackSpec {
+    let mut stack = fixture.parse("n3", "data");
+    let options = json!({"DriverConfig": {"Options": {"o": "bind", "device": "/srv/db"}}});
+    let container = stack.services[0].spec.task_template.container_spec.as_mut();
+    container.expect("it has a container").mounts[0].volume_options =
+        Some(serde_json::from_value(options).expect("the options are valid"));
+    stack
+}
+
+#[test]
+fn two_stacks_write_the_same_device_only_with_consent() {
+    let mut fixture = Fixture::with_data(&[(3, "/srv/db")]);
+    let mut other = with_bound_volume(&fixture);
+    let spec = &mut other.services[0].spec;
+    spec.name = "test_s0".into();
+    spec.labels.insert(STACK_LABEL.into(), "test".into());
+    spec.task_template.container_spec.as_mut().unwrap().mounts[0].source = "test_data".into();
+    fixture.store(&other);
+
+    for (writers, is_refused) in [("one", true), ("many", false)] {
+        let mut stack = with_bound_volume(&fixture);
+        stack.services[0].spec.labels.insert("swarm.volume.writers".into(), writers.into());
+
+        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+
+        let error = plan.running_writer.unwrap_or_default();
+        assert_eq!(error.contains("another stack writes /srv/db"), is_refused, "{error}");
+    }
+}
+
+#[test]
+fn no_rollback_returns_to_data_that_a_container_writes_now() {
+    let mut fixture = with_standalone_writer("shop_data");
+    let earlier = fixture.parse(LAPTOP, "data other:ro");
+    let find =
+        |fixture: &Fixture| ReturningWriters::find(&fixture.view, [&earlier.services[0].spec]);
+
+    let writers = find(&fixture).unwrap();
+    assert_eq!(Vec::from_iter(writers.to_request(&fixture.view).sources), ["shop_data"]);
+    let error = writers.explain_other_writer(&fixture.view, &fixture.surveys).unwrap();
+    assert!(error.contains("writes shop_data on node n3"), "{error}");
+
+    fixture.surveys.insert(node(3), Err("it is down".into()));
+    assert_eq!(writers.explain_other_writer(&fixture.view, &fixture.surveys), None);
+
+    // The usual rollback keeps the mounts, and asks no node.
+    fixture.store(&earlier);
+    assert!(find(&fixture).is_none());
+}
+
 #[test]
 fn a_container_of_compose_that_binds_the_folder_of_a_volume_prevents_its_takeover() {
     let mut fixture = with_standalone_writer("/srv/db");
     fixture.survey(3).mounts[0].service = "s0".into();
-    let mut stack = fixture.parse("n3", "data");
-    let options = json!({"DriverConfig": {"Options": {"o": "bind", "device": "/srv/db"}}});
-    let container = stack.services[0].spec.task_template.container_spec.as_mut().unwrap();
-    container.mounts[0].volume_options = Some(serde_json::from_value(options).unwrap());
+    let mut stack = with_bound_volume(&fixture);
 
     let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
 
