@@ -8,7 +8,7 @@ pub(crate) mod revisions;
 pub(crate) mod schedules;
 pub(crate) mod tasks;
 
-use crate::{Context, networks, volumes::project_survey::check_returning_writers};
+use crate::{Context, networks, volumes::project_survey::check_new_writers};
 use adopted_mounts::reverted_mount_warnings;
 use detected_port::check_detected_port;
 use http::StatusCode;
@@ -33,7 +33,9 @@ use swarm_planner::{
     specs::insert_defaults,
 };
 use swarm_state::State;
-use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
+use swarm_types::{
+    RegistryAuth, Service, ServiceId, ServiceSpec, deploy::COMPOSE_LABEL, sidecar::primary_name,
+};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
@@ -113,19 +115,19 @@ pub(crate) struct UpdateResponse {
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;
     check_detected_port(context, request, &update).await?;
-    check_rollback(context, request, &update).await?;
+    check_other_writers(context, request, &update).await?;
 
     let output = admit_valid(&context.committer, request, update).await?;
     respond_to_update(context, request, output)
 }
 
-/// Covers `rollback=previous`, and lets other updates pass.
-async fn check_rollback(
+/// Covers `rollback=previous`, and an update that scales up from 0 or adds a writable mount.
+async fn check_other_writers(
     context: &Context,
     request: &ApiRequest,
     update: &UpdateService,
 ) -> ApiResult<()> {
-    if update.sent_spec().is_some() {
+    if update.sent_spec().is_some_and(|spec| !spec.labels.contains_key(COMPOSE_LABEL)) {
         return Ok(());
     }
 
@@ -135,8 +137,12 @@ async fn check_rollback(
         return Ok(());
     }
 
+    if let Some(spec) = update.sent_spec() {
+        return check_new_writers(context, &view, &[spec]).await;
+    }
+
     match rollback_target(&view.state, resolve::service(&view, &request.target)?)? {
-        Some(target) => check_returning_writers(context, &view, &[&target.stored.spec]).await,
+        Some(target) => check_new_writers(context, &view, &[&target.stored.spec]).await,
         None => Ok(()),
     }
 }

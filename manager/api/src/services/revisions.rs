@@ -1,7 +1,7 @@
 //! Handles the history of a service.
 
 use super::respond_to_update;
-use crate::{Context, volumes::project_survey::check_returning_writers};
+use crate::{Context, volumes::project_survey::check_new_writers};
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
@@ -77,7 +77,7 @@ pub(crate) async fn restore(context: &Context, request: &ApiRequest) -> ApiResul
     let view = request.authorize(linearizable_state(&context.store).await?)?;
     if plan_write(&view).is_ok() {
         let old = restored_spec(&view.state, resolve::service(&view, &request.target)?, number)?;
-        check_returning_writers(context, &view, &[&old.spec]).await?;
+        check_new_writers(context, &view, &[&old.spec]).await?;
     }
 
     let _lock = context.committer.ports_lock.lock().await;

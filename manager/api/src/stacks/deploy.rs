@@ -2,7 +2,7 @@
 //! also holds its first steps.
 
 use super::plan::{ProjectFacts, check_base, describe_base, dry_run, placement_warnings};
-use crate::{Context, volumes::project_survey::check_returning_writers};
+use crate::{Context, volumes::project_survey::check_new_writers};
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
@@ -98,7 +98,7 @@ pub(crate) async fn roll_back(context: &Context, request: &ApiRequest) -> ApiRes
     // A refusal follows below, and must cause no survey.
     if let Ok(admitted) = &admitted {
         let specs = admitted.revision.services.iter().map(|service| &*service.spec);
-        check_returning_writers(context, &view, &Vec::from_iter(specs)).await?;
+        check_new_writers(context, &view, &Vec::from_iter(specs)).await?;
     }
     if is_dry_run {
         return json(StatusCode::OK, &admitted?.plan);

@@ -4,7 +4,7 @@ use super::list::{ask_each_node, reserve_list};
 use crate::Context;
 use swarm_access::View;
 use swarm_admission::{ApiError, status::ApiResult};
-use swarm_deploy::{ReturningWriters, Surveys, survey_request};
+use swarm_deploy::{NewWriters, Surveys, survey_request};
 use swarm_nodes::streams::volumes::survey_project;
 use swarm_types::{
     ServiceSpec,
@@ -23,14 +23,14 @@ pub(crate) async fn survey_nodes(
     }
 }
 
-/// Refuses the rollback to `specs` if it would write data beside a container that is no task. Each
-/// rollback that a client asks for calls this first, because admission cannot wait for a node.
-pub(crate) async fn check_returning_writers(
+/// Refuses the change to `specs` if a project would begin to write data beside another container.
+/// Each update and rollback of a client calls this first, because admission cannot wait for a node.
+pub(crate) async fn check_new_writers(
     context: &Context,
     view: &View,
     specs: &[&ServiceSpec],
 ) -> ApiResult<()> {
-    let Some(writers) = ReturningWriters::find(view, specs.iter().copied()) else { return Ok(()) };
+    let Some(writers) = NewWriters::find(view, specs.iter().copied()) else { return Ok(()) };
 
     let surveys = collect_surveys(context, view, &writers.to_request(view)).await?;
     match writers.explain_other_writer(view, &surveys) {

@@ -48,7 +48,7 @@ pub use history::{
 pub use order::{OrderError, awaits_healthy_primary, deploy_order};
 pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use project::{
-    ExposedPorts, InheritedPort, MembersOnOneCopy, ProjectDataLeft, ProjectPlan, ReturningWriters,
+    ExposedPorts, InheritedPort, MembersOnOneCopy, NewWriters, ProjectDataLeft, ProjectPlan,
     StalePort, Surveys, VolumeTaken, add_route_ports, check_members_get_copies,
     check_project_data_kept, check_volumes_not_taken, check_volumes_still_free, list_routed_images,
     plan_images, plan_project, replaces_task, survey_request,

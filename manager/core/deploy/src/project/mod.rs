@@ -9,7 +9,7 @@
 //! `host_uses` lists what else means "this host". `writers` finds a container that still writes.
 //! `containers` keeps the files and the anonymous volumes of the containers.
 //! `taken_volumes` keeps a second stack from writing what the first has taken from Compose.
-//! `returning_writers` applies `writers` to a rollback.
+//! `new_writers` applies `writers` to a rollback or an update.
 //! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
 //! The result is ordinary specs, which pass admission like all others.
 //!
@@ -29,8 +29,8 @@ mod host_uses;
 mod images;
 mod inventory;
 mod mounts;
+mod new_writers;
 mod plan;
-mod returning_writers;
 mod route_ports;
 mod sources;
 mod taken_volumes;
@@ -38,8 +38,8 @@ mod writers;
 
 pub use images::plan_images;
 pub use inventory::{Surveys, survey_request};
+pub use new_writers::NewWriters;
 pub use plan::{ProjectPlan, replaces_task};
-pub use returning_writers::ReturningWriters;
 pub use route_ports::{
     ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,
 };

@@ -4,12 +4,14 @@
 //! volume `db`, which is `prod_db` too. Neither file asks for two databases on one directory.
 
 use super::mounts::{bound_path, mounts_of, source_of};
+use std::path::Path;
 use swarm_state::State;
 use swarm_types::{
     Mount, ServiceSpec,
     access::stack_of,
     claims::{DataClaim, Storage},
     deploy::{COMPOSE_LABEL, tied_node},
+    volumes::{VolumeWriters, writers_label},
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -74,11 +76,11 @@ fn find_lost_volume<'a>(
 }
 
 /// A spec no longer tells `./data` from an absolute path, so each path counts that two projects
-/// would write.
+/// would write, unless the spec allows many writers.
 fn find_lost_bind<'a>(state: &'a State, stack: &'a str, spec: &'a ServiceSpec) -> Option<&'a str> {
     // A log shipper on each node binds `/var/log`.
     let has_own_folders = |spec: &ServiceSpec| is_of_project(spec) && !spec.mode.is_global();
-    if !has_own_folders(spec) {
+    if !has_own_folders(spec) || writers_label(&spec.labels) == Some(VolumeWriters::Many) {
         return None;
     }
 
@@ -126,7 +128,12 @@ fn list_writers<'a>(state: &'a State, source: &'a str) -> impl Iterator<Item = &
     let specs = state.services().map(|service| &*service.current.spec);
     specs.filter(move |spec| {
         let mut written = mounts_of(spec).filter(|mount| !mount.read_only);
-        written.any(|mount| source_of(mount) == source || bound_path(mount) == Some(source))
+        written.any(|mount| {
+            // `${ROOT}/db` may give a device two slashes in a row.
+            let is_device =
+                bound_path(mount).is_some_and(|path| Path::new(path) == Path::new(source));
+            is_device || source_of(mount) == source
+        })
     })
 }
 

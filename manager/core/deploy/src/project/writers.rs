@@ -12,34 +12,63 @@ use super::{
 use std::{collections::BTreeSet, path::Path};
 use swarm_types::{
     NodeId, ServiceSpec,
+    autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, SHARED_LABEL, Storage, declared_targets},
     deploy::{StackSpec, tied_node},
     volumes::{VolumeWriters, WRITERS_LABEL, writers_label},
 };
 
-/// Covers only the data that the stack begins to mount. `stack` has its labels and its ties.
+/// Covers only the data that the stack begins to write. `stack` has its labels and its ties.
 pub(super) fn explain_other_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
     explain_compose_writer(inventory, stack)
         .or_else(|| explain_standalone_writer(inventory, stack))
         .or_else(|| explain_stack_writer(inventory, stack))
 }
 
-/// Lists the volumes and the paths, with the folder behind each volume with `o: bind`.
-pub(super) fn list_written_sources(stack: &StackSpec) -> BTreeSet<&str> {
-    let mut written = BTreeSet::new();
-    for claim in stack.services.iter().flat_map(|service| written_claims(&service.spec)) {
-        written.insert(claim.source());
-        written.extend(bound_path(claim.mount));
+/// Lists the volumes and the paths that the stack begins to write, with the folder behind each
+/// volume with `o: bind`.
+pub(super) fn list_new_sources<'a>(
+    inventory: &Inventory<'_>,
+    stack: &'a StackSpec,
+) -> BTreeSet<&'a str> {
+    let mut new_sources = BTreeSet::new();
+    for spec in stack.services.iter().map(|service| &service.spec) {
+        let sources = written_sources(spec);
+        new_sources.extend(sources.filter(|source| begins_to_write(inventory, spec, source)));
     }
-    written
+    new_sources
+}
+
+/// Whether the stack does not write `source` now, and would with `spec`, which mounts it without
+/// `:ro`.
+fn begins_to_write(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str) -> bool {
+    let users = inventory.deployed_users(source);
+
+    // The takeover makes the data the stack's, also without a replica.
+    if users.is_empty() {
+        return true;
+    }
+
+    // The stack may have paused, or only read, so that Compose could run again.
+    let is_written = users.into_iter().any(|user| {
+        may_have_tasks(inventory, user) && written_sources(user).any(|own| own == source)
+    });
+    !is_written && may_have_tasks(inventory, spec)
+}
+
+fn may_have_tasks(inventory: &Inventory<'_>, spec: &ServiceSpec) -> bool {
+    // A sidecar has the count of its primary.
+    let owner = inventory.state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
+    let count = owner.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+
+    count != Some(0) || owner.labels.contains_key(AUTOSCALE_LABEL)
 }
 
 /// The tasks take the place of these containers, so no label allows both.
 fn explain_compose_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<String> {
-    let written = list_written_sources(stack);
-    let mut taken_over = inventory.compose_mounts.iter().filter(|(_, mount)| {
-        written.contains(&*mount.source) && !inventory.is_mounted(&mount.source)
-    });
+    let new_sources = list_new_sources(inventory, stack);
+    let mut taken_over =
+        inventory.compose_mounts.iter().filter(|(_, mount)| new_sources.contains(&*mount.source));
 
     if let Some((node, mount)) = taken_over.clone().find(|(_, mount)| mount.has_running_writer) {
         return Some(format!(
@@ -67,12 +96,10 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
         let mut specs = stack.services.iter().map(|service| &service.spec);
         let contested = specs.find_map(|spec| {
             let claim = find_exclusive_claim(spec, source)?;
-            may_use_copy(inventory, spec, source, node).then_some((spec, claim))
+            let is_new = begins_to_write(inventory, spec, source);
+            (is_new && may_use_copy(inventory, spec, source, node)).then_some((spec, claim))
         });
         let Some((spec, claim)) = contested else { continue };
-        if inventory.is_mounted(source) {
-            continue;
-        }
 
         let host = inventory.state.hostname(node);
         let conflict = if mount.has_running_writer {
@@ -100,7 +127,7 @@ fn explain_stack_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<
     for spec in stack.services.iter().map(|service| &service.spec) {
         for path in written_claims(spec).filter_map(|claim| bound_path(claim.mount)) {
             let Some(claim) = find_exclusive_claim(spec, path) else { continue };
-            if inventory.is_mounted(path) || !inventory.may_read(path) {
+            if !begins_to_write(inventory, spec, path) || !inventory.may_read(path) {
                 continue;
             }
 
@@ -162,6 +189,11 @@ fn may_use_copy(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str, nod
     inventory.allows(spec, node)
         && tied_node(&spec.task_template).is_none_or(|tied_to| tied_to == node)
         && (homes.is_empty() || homes.contains(&node))
+}
+
+fn written_sources(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    written_claims(spec)
+        .flat_map(|claim| bound_path(claim.mount).into_iter().chain([claim.source()]))
 }
 
 fn written_claims(spec: &ServiceSpec) -> impl Iterator<Item = DataClaim<'_>> {

@@ -277,8 +277,7 @@ fn two_stacks_write_the_same_device_only_with_consent() {
 fn no_rollback_returns_to_data_that_a_container_writes_now() {
     let mut fixture = with_standalone_writer("shop_data");
     let earlier = fixture.parse(LAPTOP, "data other:ro");
-    let find =
-        |fixture: &Fixture| ReturningWriters::find(&fixture.view, [&earlier.services[0].spec]);
+    let find = |fixture: &Fixture| NewWriters::find(&fixture.view, [&earlier.services[0].spec]);
 
     let writers = find(&fixture).unwrap();
     assert_eq!(Vec::from_iter(writers.to_request(&fixture.view).sources), ["shop_data"]);
@@ -291,6 +290,26 @@ fn no_rollback_returns_to_data_that_a_container_writes_now() {
     // The usual rollback keeps the mounts, and asks no node.
     fixture.store(&earlier);
     assert!(find(&fixture).is_none());
+}
+
+#[test]
+fn a_stack_that_has_paused_or_only_read_begins_to_write() {
+    let with_count = |mut stack: StackSpec, count: u64| {
+        let mode = json!({"Replicated": {"Replicas": count}});
+        stack.services[0].spec.mode = serde_json::from_value(mode).unwrap();
+        stack
+    };
+
+    for (deployed, count) in [("data:ro", 1), ("data", 0)] {
+        let mut fixture = with_standalone_writer("shop_data");
+        let idle = with_count(fixture.parse(LAPTOP, deployed), count);
+        let writing = with_count(fixture.parse(LAPTOP, "data"), 1);
+        fixture.store(&idle);
+
+        fixture.expect(LAPTOP, "data", "error is no task writes shop_data");
+        assert!(NewWriters::find(&fixture.view, [&writing.services[0].spec]).is_some());
+        assert!(NewWriters::find(&fixture.view, [&idle.services[0].spec]).is_none());
+    }
 }
 
 #[test]
@@ -770,6 +789,10 @@ fn no_rollback_returns_to_a_folder_that_has_gone_to_another_project() {
 
     let error = check_volumes_still_free(&fixture.view.state, earlier).unwrap_err();
     assert!(error.to_string().contains("would return to /app/db"), "{error}");
+
+    let mut shared = earlier.clone();
+    shared.labels.insert("swarm.volume.writers".into(), "many".into());
+    check_volumes_still_free(&fixture.view.state, &shared).unwrap();
 }
 
 #[test]

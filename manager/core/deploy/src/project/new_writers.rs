@@ -1,12 +1,13 @@
-//! Lets a rollback ask the nodes for other writers, as the first deployment has done.
+//! Lets a rollback or an update of a project ask the nodes for other writers, as a deployment does.
 //!
 //! Example: revision 2 has replaced the volume `shop_db`, and the operator has started Compose on
-//! it again. A rollback to revision 1 would start a second database on those files.
+//! it again. A rollback to revision 1 would start a second database on those files. So would
+//! `service scale shop_db=1` after a pause at 0.
 
 use super::{
     inventory::{Inventory, Surveys},
     taken_volumes::is_of_project,
-    writers::{explain_other_writer, list_written_sources},
+    writers::{explain_other_writer, list_new_sources},
 };
 use std::collections::BTreeSet;
 use swarm_access::View;
@@ -16,35 +17,35 @@ use swarm_types::{
     deploy::{ComposeProject, StackServiceSpec, StackSpec, SurveyRequest},
 };
 
-/// The services of a project that would write data which their stack does not mount now.
-pub struct ReturningWriters {
-    /// A revision does not keep the name of its project, so this has the name of the stack. The
+/// The services of a project that would write data which their stack does not write now.
+pub struct NewWriters {
+    /// A spec does not keep the name of its project, so this has the name of the stack. The
     /// containers of a project with another name count as standalone ones.
     project: ComposeProject,
-    restored: StackSpec,
+    changed: StackSpec,
     sources: BTreeSet<String>,
 }
 
-impl ReturningWriters {
-    /// Returns `None` if the rollback to `specs` needs no node. They belong to one stack.
+impl NewWriters {
+    /// Returns `None` if the change to `specs` needs no node. They belong to one stack.
     pub fn find<'a>(view: &View, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<Self> {
         let services = specs
             .into_iter()
             .filter(|spec| is_of_project(spec))
             .map(|spec| StackServiceSpec { spec: spec.clone(), depends_on: Vec::new() });
-        let restored = StackSpec { services: services.collect(), ..StackSpec::default() };
+        let changed = StackSpec { services: services.collect(), ..StackSpec::default() };
 
-        let stack = stack_of(&restored.services.first()?.spec.labels)?;
+        let stack = stack_of(&changed.services.first()?.spec.labels)?;
         let project = ComposeProject { name: stack.to_owned(), ..ComposeProject::default() };
 
         // Admission refuses a client that may not deploy the stack.
-        let inventory = Inventory::new(view, stack, &project, &restored).ok()?;
-        let new_sources = list_written_sources(&restored)
+        let inventory = Inventory::new(view, stack, &project, &changed).ok()?;
+        let new_sources = list_new_sources(&inventory, &changed)
             .into_iter()
-            .filter(|source| inventory.may_read(source) && !inventory.is_mounted(source));
+            .filter(|source| inventory.may_read(source));
         let sources = BTreeSet::from_iter(new_sources.map(str::to_owned));
 
-        (!sources.is_empty()).then_some(Self { project, restored, sources })
+        (!sources.is_empty()).then_some(Self { project, changed, sources })
     }
 
     #[must_use]
@@ -57,11 +58,11 @@ impl ReturningWriters {
         }
     }
 
-    /// `surveys` respond to [`Self::to_request`]. A silent node is no obstacle, because a rollback
+    /// `surveys` respond to [`Self::to_request`]. A silent node is no obstacle, because the change
     /// may be urgent.
     #[must_use]
     pub fn explain_other_writer(&self, view: &View, surveys: &Surveys) -> Option<String> {
-        let inventory = Inventory::new(view, &self.project.name, &self.project, &self.restored);
-        explain_other_writer(&inventory.ok()?.with_surveys(surveys), &self.restored)
+        let inventory = Inventory::new(view, &self.project.name, &self.project, &self.changed);
+        explain_other_writer(&inventory.ok()?.with_surveys(surveys), &self.changed)
     }
 }
