@@ -45,6 +45,17 @@ pub(crate) fn parse_rule(text: &str) -> Result<Rule, InvalidRule> {
     if parser.rest.trim().is_empty() { Ok(rule) } else { Err(parser.syntax_error("&& or ||")) }
 }
 
+/// Returns the only hosts that a rule in Traefik's syntax matches. `None` if it is invalid, or may
+/// match other hosts.
+#[must_use]
+pub fn list_exact_hosts(text: &str) -> Option<Vec<String>> {
+    let rule = parse_rule(text).ok()?;
+    let hosts = rule.hosts();
+
+    let has_wildcard = hosts.iter().any(|host| host.starts_with("*."));
+    (rule.requires_host() && !has_wildcard).then(|| hosts.into_iter().map(str::to_owned).collect())
+}
+
 /// Returns a rule for the hosts that an invalid rule appears to name.
 pub(crate) fn salvage_hosts(text: &str) -> Rule {
     let words =

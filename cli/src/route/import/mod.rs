@@ -6,6 +6,8 @@
 //!   key and no token.
 //! - A guard that cannot be imported closes its routes, or fails the import if it guards a whole
 //!   entry point.
+//! - Nothing is stored without `--force` if the proxy may serve a request that Traefik refuses.
+//!   `exposure` alone finds those.
 
 mod container;
 mod file_kind;
@@ -16,6 +18,7 @@ mod stack;
 mod certificates;
 mod definitions;
 mod entry_points;
+mod exposure;
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +35,7 @@ use sources::TraefikConfig;
 use std::collections::BTreeSet;
 use swarm_client::paths;
 use swarm_types::{
-    ProxySpec, Swarm,
+    ProxySpec, Service, ServiceSpec, Swarm,
     routes::{RouteImport, RouteImportPlan},
 };
 
@@ -70,6 +73,9 @@ pub(crate) struct ImportArgs {
     /// Print the plan, but change nothing
     #[arg(long, boolean_flag())]
     dry_run: Option<bool>,
+    /// Import although the proxy may serve requests that Traefik refuses
+    #[arg(long, boolean_flag())]
+    force: Option<bool>,
     /// Service of the stack file that runs Traefik (default: the one with the image "traefik")
     #[arg(long, value_name = "string")]
     service: Option<String>,
@@ -90,7 +96,10 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     let mut stored = swarm.spec.proxy.clone().unwrap_or_default();
     stored.inherit(swarm.spec.proxy.as_deref());
 
-    let request = build_request(&mut config, &stored, &args.zone)?;
+    let services: Vec<Service> = cli.api.get("/services").await?;
+    let specs = Vec::from_iter(services.into_iter().map(|service| service.spec));
+
+    let request = build_request(&mut config, &stored, &specs, &args.zone)?;
     let path = format!("{}?version={}", paths::IMPORT_ROUTES, swarm.version.index);
     let plan: RouteImportPlan = cli.api.post(&format!("{path}&dry-run=true"), &request).await?;
     let proxy_changes = request.proxy.iter().flat_map(|proxy| describe_changes(&stored, proxy));
@@ -103,12 +112,19 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
         ("To set", &changes),
         ("Not imported", &config.omissions),
         ("Warnings", &plan.warnings),
+        ("May become public", &config.exposures),
     ] {
         if !lines.is_empty() {
             print_line(&format!("{title}:\n  {}", lines.join("\n  ")))?;
         }
     }
 
+    if !config.exposures.is_empty() && args.force != Some(true) {
+        return Err("nothing was imported, because the proxy may serve requests that Traefik \
+                    refuses; mend the entries under \"May become public\", or accept them with \
+                    --force"
+            .into());
+    }
     if changes.is_empty() {
         return print_line("Nothing to change.");
     }
@@ -123,7 +139,8 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     print_line(if stored.enabled {
         "Imported. See 'swarm route ls'."
     } else {
-        "Imported. Remove Traefik's service, and run 'swarm update --proxy=on'."
+        "Imported. Try the sites on spare ports before you remove Traefik's service:\n  \
+         swarm update --proxy=on --proxy-http-port 8080 --proxy-https-port 8443"
     })
 }
 
@@ -131,6 +148,7 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
 fn build_request(
     config: &mut TraefikConfig,
     stored: &ProxySpec,
+    services: &[ServiceSpec],
     zones: &[String],
 ) -> CliResult<RouteImport> {
     let mut proxy = stored.clone();
@@ -145,6 +163,7 @@ fn build_request(
     let acme_certificates = certificates::import_acme_certificates(config, &proxy.acme)?;
     let secrets = certificates::import_certificate_files(config);
 
+    config.exposures = exposure::list_exposures(config, stored, &proxy, services);
     report_unread_options(config);
     Ok(RouteImport { proxy: Some(Box::new(proxy)), zones, acme_certificates, secrets })
 }

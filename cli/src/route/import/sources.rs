@@ -40,6 +40,8 @@ pub(super) struct TraefikConfig {
     pub(super) paths: Vec<PathBuf>,
     /// The parts that the import leaves out, each with the reason.
     pub(super) omissions: Vec<String>,
+    /// What Traefik refuses and the proxy may serve, each with the remedy.
+    pub(super) exposures: Vec<String>,
     /// The files that are not Traefik's, each with the reason.
     pub(super) skipped: Vec<String>,
 }

@@ -22,11 +22,11 @@ fn import_path(path: &std::path::Path) -> Result<(RouteImport, String), String> 
         TraefikConfig::load(&[path.display().to_string()], None).map_err(|error| error.to_string())
     };
     let mut config = load()?;
-    let request = build_request(&mut config, &ProxySpec::default(), &[])
+    let request = build_request(&mut config, &ProxySpec::default(), &[], &[])
         .map_err(|error| error.to_string())?;
     let proxy = request.proxy.as_ref().unwrap();
     assert_eq!(
-        build_request(&mut load()?, proxy, &[]).unwrap(),
+        build_request(&mut load()?, proxy, &[], &[]).unwrap(),
         request,
         "a second import changes nothing"
     );
@@ -147,6 +147,73 @@ fn an_input_that_would_lose_a_guard_is_refused() {
         let error = import(&[(name, text)]).unwrap_err();
         assert!(error.contains(message) && !error.contains("hidden"), "{error}");
     }
+}
+
+/// Returns the exposures of a file in a swarm whose service `www` has a router for `a.test`.
+fn find_exposures(text: &str, labels: &[(&str, &str)]) -> String {
+    let rule = [("traefik.http.routers.www.rule", "Host(`a.test`)")];
+    let labels = rule.iter().chain(labels).map(|&(key, value)| (key.to_owned(), value.to_owned()));
+    let www = ServiceSpec { name: "www".into(), labels: labels.collect(), ..Default::default() };
+
+    let dir = write_files(&[("t.yml", text)]);
+    let arguments = [dir.path().join("t.yml").display().to_string()];
+    let mut config =
+        TraefikConfig::load(&arguments, None).map_err(|error| error.to_string()).unwrap();
+
+    build_request(&mut config, &ProxySpec::default(), &[www], &[]).unwrap();
+    config.exposures.join("\n")
+}
+
+#[test]
+fn an_omitted_router_is_an_exposure_if_it_guards_the_host_of_a_service() {
+    for (rule, options, is_exposure) in [
+        ("Host(`a.test`) && PathPrefix(`/admin`)", "middlewares: [auth]", true),
+        ("PathPrefix(`/.git`)", "service: noop@internal", true),
+        ("Host(`a.test`)", "middlewares: [https, elsewhere@swarm]", true),
+        ("Host(`dashboard.test`)", "middlewares: [auth]", false),
+        ("PathPrefix(`/`)", "middlewares: [https], service: noop@internal", false),
+    ] {
+        let file = format!(
+            "http: {{routers: {{r: {{rule: '{rule}', {options}}}}}, middlewares: \
+             {{auth: {{basicAuth: {{users: [a]}}}}, https: {{redirectScheme: {{scheme: https}}}}}}}}"
+        );
+
+        let exposures = find_exposures(&file, &[]);
+
+        assert_eq!(exposures.contains("r@file may reach www"), is_exposure, "{rule}: {exposures}");
+    }
+
+    let own = "services: {t: {image: traefik, deploy: {labels: \
+        ['traefik.http.routers.r.rule=Path(`/x`)', 'traefik.http.routers.r.middlewares=lan']}}}";
+    assert!(find_exposures(own, &[]).contains("r@swarm may reach www"));
+}
+
+#[test]
+fn a_service_that_traefik_hides_is_an_exposure() {
+    let by_default = "providers: {swarm: {exposedByDefault: false}}";
+    let by_label = "providers: {docker: {constraints: 'Label(`edge`, `public`)'}}";
+
+    for (file, label, is_exposure) in [
+        (by_default, ("other", ""), true),
+        (by_default, ("traefik.enable", "true"), false),
+        (by_default, ("traefik.enable", "false"), false),
+        (by_label, ("edge", "private"), true),
+        (by_label, ("edge", "public"), false),
+        ("providers: {swarm: {exposedByDefault: true}}", ("other", ""), false),
+    ] {
+        let exposures = find_exposures(file, &[label]);
+
+        assert_eq!(exposures.contains("www would be served"), is_exposure, "{file}, {label:?}");
+    }
+}
+
+#[test]
+fn trusted_addresses_are_an_exposure_beside_an_allow_list() {
+    let file = "entryPoints: {web: {address: ':80', forwardedHeaders: {trustedIPs: [10.0.0.0/8]}}}";
+    let allow_list = ("traefik.http.middlewares.office.ipAllowList.sourceRange", "192.0.2.0/24");
+
+    assert_eq!(find_exposures(file, &[]), "");
+    assert!(find_exposures(file, &[allow_list]).contains("the allow lists office would check"));
 }
 
 #[test]
