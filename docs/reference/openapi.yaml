@@ -301,7 +301,7 @@ paths:
           description: Success.
         default:
           $ref: '#/components/responses/Error'
-      summary: Let the backups from before a loss of data or a shorter retention expire
+      summary: Let the backups from before a loss of data or a shorter retention expire, and forget those that the target has lost
       x-right: deploy
       x-served-by: manager
   /swarm/backups/disable:

@@ -48,7 +48,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(clap::Subcommand, Debug)]
 enum BackupCommand {
-    /// Accept that data has shrunk or a retention is shorter, so that earlier backups expire
+    /// Accept that data has shrunk, a retention is shorter or snapshots are lost, and give up those backups
     #[command(override_usage = "NAME [NAME...]")]
     Accept(PositionalArgs),
     /// Stop the backups; the existing ones stay

@@ -43,6 +43,14 @@ impl OpenRepository {
         Ok(survey)
     }
 
+    /// Fails for a record at which `swarm restore` would fail. Only the state's repository has any.
+    pub(crate) fn check_epoch_records(&self) -> Result {
+        if self.location.path == STATE_REPOSITORY {
+            self.read_epoch_records(&[CLAIM_PREFIX, NOTICE_PREFIX])?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn record_epoch(&self, record: &EpochRecord) -> Result {
         let name = match record {
             EpochRecord::Claim(claim) => {

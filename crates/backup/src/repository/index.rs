@@ -3,6 +3,7 @@
 use super::{
     files::{Folder, OpenRepository},
     pack::{Blob, PackBuilder, check_pack, damaged_pack, pack_bytes},
+    trees::{TreeReader, TreeScan},
 };
 use crate::error::{Result, damaged};
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use std::{
     mem::take,
     ops::Range,
 };
+use swarm_protocol::volumes::VolumeError;
 
 /// An index file ends with the pack that reaches this number. An interrupted backup repeats only
 /// what no index file lists.
@@ -98,23 +100,60 @@ pub(crate) struct Index {
     /// A file with wrong contents. The packs themselves supply its entries, until a cleanup
     /// replaces it.
     pub(crate) damaged_file: Option<Id>,
+    /// A snapshot needs blobs that no file lists. The packs supply them in the same way.
+    pub(crate) has_lost_file: bool,
     /// The position of the best copy of each blob, ordered by type and ID.
     lookup: Vec<u32>,
 }
 
 impl Index {
     pub(crate) fn load(repository: &OpenRepository) -> Result<Self> {
-        let mut index = Self::default();
+        Self::load_into(repository, Self::default())
+    }
+
+    /// Like [`Self::load`], and finds the blobs of the snapshots with these `roots` even if an index
+    /// file was deleted.
+    pub(crate) fn load_for(repository: &OpenRepository, roots: &[Id]) -> Result<Self> {
+        let index = Self::load(repository)?;
+
+        // An interrupted backup leaves such packs too, and reading them may take long.
+        let has_unlisted_pack = index.packs.iter().any(|pack| pack.blobs.is_empty());
+        if !has_unlisted_pack || index.covers(repository, roots)? {
+            return Ok(index);
+        }
+
+        drop(index);
+        Self::load_into(repository, Self { has_lost_file: true, ..Self::default() })
+    }
+
+    fn covers(&self, repository: &OpenRepository, roots: &[Id]) -> Result<bool> {
+        let reader = TreeReader::new(repository, self);
+        let mut scan = TreeScan::new(&reader);
+
+        match roots.iter().try_for_each(|root| scan.add_root(*root).map(drop)) {
+            Ok(()) => Ok(true),
+            // The caller's own scan reports the damage that remains.
+            Err(VolumeError::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the files lack entries, so that a cleanup must write them again.
+    pub(crate) fn needs_repair(&self) -> bool {
+        self.damaged_file.is_some() || self.has_lost_file
+    }
+
+    fn load_into(repository: &OpenRepository, mut index: Self) -> Result<Self> {
         let mut packs = BTreeMap::new();
 
         // A cleanup writes its files before it removes the old ones, so another listing has the
         // successors of a vanished file.
         while !index.read_new_files(repository, &mut packs)? {}
 
-        // The headers of the packs supply what a damaged index file has listed.
+        // The headers of the packs supply what a damaged or lost index file has listed.
         let mut sizes = repository.list(Folder::Packs)?;
         for &id in sizes.keys() {
-            if index.damaged_file.is_some()
+            if index.needs_repair()
                 && !packs.contains_key(&id)
                 && let Some(blobs) = read_checked_blobs(repository, id)?
             {

@@ -35,6 +35,11 @@ impl OpenRepository {
         Ok(snapshots)
     }
 
+    /// Lists the tree of each snapshot.
+    pub(crate) fn list_roots(&self) -> Result<Vec<Id>> {
+        Ok(self.list_snapshots()?.into_iter().map(|stored| stored.tree).collect())
+    }
+
     pub(crate) fn find_snapshot(&self, id: &str) -> Result<StoredSnapshot> {
         if id == LATEST_SNAPSHOT {
             return self

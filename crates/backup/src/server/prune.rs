@@ -48,11 +48,13 @@ pub(crate) fn forget_snapshots(
     }
     repository.remove_partial_files()?;
 
-    let index = Index::load(repository)?;
+    let index = Index::load_for(repository, &repository.list_roots()?)?;
+
+    // The second listing also has a snapshot that a successor has added meanwhile.
     let reader = TreeReader::new(repository, &index);
     let mut scan = TreeScan::new(&reader);
-    for stored in repository.list_snapshots()? {
-        scan.add_root(stored.tree)?;
+    for root in repository.list_roots()? {
+        scan.add_root(root)?;
     }
 
     let decisions: Vec<_> =
@@ -69,7 +71,7 @@ pub(crate) fn forget_snapshots(
     let is_index_compact = !index.has_duplicates
         && index.files.len() <= index.blobs.len() / INDEX_BLOBS_MAX + SMALL_INDEX_FILES_MAX;
     if is_index_compact
-        && index.damaged_file.is_none()
+        && !index.needs_repair()
         && packs_to(PackDecision::Keep).count() == decisions.len()
     {
         return Ok(has_retired_packs);

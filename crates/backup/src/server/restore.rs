@@ -26,7 +26,7 @@ pub(super) fn send_snapshot(
     range: Option<Range<u64>>,
 ) -> Result<Snapshot> {
     let stored = repository.find_snapshot(id)?;
-    let index = Index::load(repository)?;
+    let index = Index::load_for(repository, &[stored.tree])?;
     let reader = TreeReader::new(repository, &index);
     let top = reader.read_top_node(stored.tree)?;
     if range.is_some() && !top.is_file() {

@@ -16,15 +16,15 @@ pub(crate) fn verify_repository(
     report: ProgressReporter<'_>,
 ) -> Result {
     // The index that is read afterwards covers these snapshots, even while a backup runs.
-    let snapshots = repository.list_snapshots()?;
-    let mut index = Index::load(repository)?;
+    let roots = repository.list_roots()?;
+    let mut index = Index::load_for(repository, &roots)?;
     read_packs(repository, &mut index, part.unwrap_or((0, 1)), report)?;
     index.choose_copies();
 
     let reader = TreeReader::new(repository, &index);
     let mut scan = TreeScan::new(&reader);
-    for stored in snapshots {
-        scan.add_root(stored.tree)?;
+    for root in roots {
+        scan.add_root(root)?;
     }
 
     if let Some(pack) = index.packs.iter().find(|pack| pack.is_damaged && scan.needs(pack)) {
@@ -36,6 +36,11 @@ pub(crate) fn verify_repository(
             repository.path_of(Folder::Indexes, id)
         )));
     }
+    if index.has_lost_file {
+        return Err(damaged("a file of the index is missing; the next backup replaces it"));
+    }
+
+    repository.check_epoch_records()?;
 
     // One intact key file suffices.
     for key in repository.list(Folder::Keys)?.into_keys() {

@@ -85,6 +85,35 @@ fn a_damaged_index_or_snapshot_file_stops_no_other_backup() {
 }
 
 #[test]
+fn a_deleted_index_file_loses_no_snapshot() {
+    let fixture = Fixture::new();
+    let first = fixture.save_file(b"old");
+    for file in fs::read_dir(fixture.path("target/volumes/db/index")).unwrap() {
+        fs::remove_file(file.unwrap().path()).unwrap();
+    }
+
+    fixture.restore(&first).unwrap();
+    assert_fails(fixture.run(Operation::Verify(None)), "a file of the index is missing");
+
+    fixture.save_file(b"new");
+    fixture.forget(&[], 0);
+    fixture.forget(&[], 1);
+    fixture.assert_restores(&first, b"old");
+}
+
+#[test]
+fn the_verification_of_the_state_reads_the_epochs_as_a_restore_does() {
+    let mut fixture = Fixture::new();
+    fixture.location.path = swarm_backup_job::STATE_REPOSITORY.to_owned();
+    fixture.run(Operation::Verify(None)).unwrap();
+
+    fs::create_dir_all(fixture.path("target/state/epochs")).unwrap();
+    fs::write(fixture.path("target/state/epochs/notice-0"), "other").unwrap();
+
+    assert_fails(fixture.run(Operation::Verify(None)), "delete that file");
+}
+
+#[test]
 fn a_read_error_leaves_no_snapshot() {
     let fixture = Fixture::new();
     let unreadable = fs::File::open(fixture.path("volume")).unwrap();

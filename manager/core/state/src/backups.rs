@@ -201,6 +201,10 @@ pub struct BackupSnapshot {
     /// snapshots never go back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_time: Option<Timestamp>,
+    /// The last listing of the repository lacked it. The record stays until the snapshot returns or
+    /// expires, or until `swarm backup accept`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_missing: bool,
 }
 
 impl BackupSnapshot {

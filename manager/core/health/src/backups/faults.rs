@@ -53,6 +53,11 @@ pub(crate) fn find_faults(
                 "Repair the target and run `swarm backup verify {name}`, or give up these backups \
                  with `swarm backup accept {name}`"
             )
+        } else if source.snapshots.iter().any(|snapshot| snapshot.is_missing) {
+            format!(
+                "Put the deleted files back, or give them up with `swarm backup accept {name}`. \
+                 Then run `swarm backup verify {name}`"
+            )
         } else {
             format!(
                 "Check the target, and run `swarm backup run {name}` and then \

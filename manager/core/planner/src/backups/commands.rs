@@ -260,6 +260,7 @@ pub fn request_run(
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 ///
+/// It drops the records of the snapshots that the target has lost.
 /// For the state, it also accepts that a former owner of the target was seen.
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
@@ -268,6 +269,7 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
+        source.snapshots.retain(|snapshot| !snapshot.is_missing);
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = None);
 
         // Retired data has no labels that could give it new dates.

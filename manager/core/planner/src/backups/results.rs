@@ -235,7 +235,7 @@ fn record_verification(
     outcome: Result<&StepOutput, String>,
     now: Timestamp,
 ) -> Result<(), String> {
-    let result = outcome.and_then(|output| require_listed(source, &output.snapshots));
+    let result = outcome.and_then(|output| mark_missing(source, &output.snapshots));
     source.next_part =
         if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };
     record_attempt(&mut source.last_verification, result, now)
@@ -263,17 +263,21 @@ fn record_prune(
 
     let mut remaining = source.deletable.take().unwrap_or_default();
     let result = outcome.and_then(|output| {
-        let result = require_listed(source, &output.snapshots);
+        let completeness = mark_missing(source, &output.snapshots);
         // A listing without the newest snapshot may be that of the wrong directory.
-        if has_newest(source, &output.snapshots) {
-            source
-                .snapshots
-                .retain(|own| output.snapshots.iter().any(|listed| listed.id == own.id));
-            if let Some(deleted) = &before.deletable {
-                remaining.retain(|id| !deleted.contains(id));
-            }
+        if !has_newest(source, &output.snapshots) {
+            return completeness;
         }
-        result
+
+        if let Some(deleted) = &before.deletable {
+            remaining.retain(|id| !deleted.contains(id));
+        }
+
+        // The prune has worked, and has found what the next verification would find.
+        if completeness.is_err() {
+            _ = record_attempt(&mut source.last_verification, completeness, now);
+        }
+        Ok(())
     });
 
     if !remaining.is_empty() {
@@ -282,15 +286,29 @@ fn record_prune(
     record_attempt(&mut source.last_prune, result, now)
 }
 
-fn require_listed(source: &BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
-    let missing =
-        source.snapshots.iter().rfind(|own| listed.iter().all(|other| other.id != own.id));
+/// Fails while the repository lacks a recorded snapshot. The record stays, so that the loss remains
+/// a problem, and so that no prune takes the snapshot for a leftover if it is put back.
+fn mark_missing(source: &mut BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
+    let listed_ids = BTreeSet::from_iter(listed.iter().map(|snapshot| &snapshot.id));
+    let is_right_directory = has_newest(source, listed);
 
-    match missing {
-        Some(snapshot) => {
-            Err(format!("the snapshot of {} is missing in the target", snapshot.time))
+    let mut missing_times = Vec::new();
+    for own in &mut source.snapshots {
+        let is_listed = listed_ids.contains(&own.id);
+        // `swarm backup accept` drops the marked records, and a wrong directory proves no loss.
+        own.is_missing = !is_listed && is_right_directory;
+        if !is_listed {
+            missing_times.push(own.time);
         }
-        None => Ok(()),
+    }
+
+    match missing_times[..] {
+        [] => Ok(()),
+        [time] => Err(format!("the snapshot of {time} is missing in the target")),
+        [first, .., last] => Err(format!(
+            "{} snapshots from {first} to {last} are missing in the target",
+            missing_times.len()
+        )),
     }
 }
 

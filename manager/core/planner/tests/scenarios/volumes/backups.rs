@@ -469,19 +469,31 @@ fn each_day_verifies_the_next_part_and_a_failed_part_is_repeated() {
     leader.failing = "";
     leader.nights(1);
     assert_eq!(status(&leader), (4, false));
+}
+
+#[test]
+fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_accepted() {
+    let mut leader = Leader::new(database(), "last=9");
+    let error = |leader: &Leader| {
+        let failure = leader.source("data").last_verification.clone()?.failure;
+        failure.map(|failure| failure.error)
+    };
+    leader.nights(2);
+
+    let lost = leader.stored().remove(0);
+    leader.nights(2);
+    assert!(error(&leader).unwrap().ends_with("is missing in the target"));
+
+    leader.stored().insert(0, lost.clone());
+    leader.nights(1);
+    assert_eq!(error(&leader), None);
+    assert_eq!(leader.source("data").snapshots[0].id, lost.id);
+
     leader.stored().remove(0);
+    leader.nights(1);
+    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
     assert_eq!(leader.nights(1), leader.source("data").snapshots.len());
-    assert!(
-        leader
-            .source("data")
-            .last_prune
-            .clone()
-            .unwrap()
-            .failure
-            .unwrap()
-            .error
-            .ends_with("is missing in the target")
-    );
+    assert_eq!(error(&leader), None);
 }
 
 #[test]
