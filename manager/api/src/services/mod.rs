@@ -24,7 +24,7 @@ use swarm_admission::{
     services::{CreateService, UpdateService, check_version, mode_name},
     status::{ApiResult, empty, json},
 };
-use swarm_deploy::rollback_target;
+use swarm_deploy::{concerns_project, rollback_target};
 use swarm_engine_api::Filters;
 use swarm_planner::{
     canary::{canary_status, promote_canary},
@@ -33,9 +33,7 @@ use swarm_planner::{
     specs::insert_defaults,
 };
 use swarm_state::State;
-use swarm_types::{
-    RegistryAuth, Service, ServiceId, ServiceSpec, deploy::COMPOSE_LABEL, sidecar::primary_name,
-};
+use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
@@ -127,7 +125,7 @@ async fn check_other_writers(
     request: &ApiRequest,
     update: &UpdateService,
 ) -> ApiResult<()> {
-    if update.sent_spec().is_some_and(|spec| !spec.labels.contains_key(COMPOSE_LABEL)) {
+    if update.sent_spec().is_some_and(|spec| !concerns_project(&context.store.state(), spec)) {
         return Ok(());
     }
 

@@ -2,9 +2,11 @@
 
 use super::exposed_ports::read_exposed_ports;
 use crate::{
-    Context, networks::address_shortage_warnings,
-    services::adopted_mounts::reverted_mount_warnings, summaries::run_in_turn,
-    volumes::project_survey::survey_nodes,
+    Context,
+    networks::address_shortage_warnings,
+    services::adopted_mounts::reverted_mount_warnings,
+    summaries::run_in_turn,
+    volumes::project_survey::{check_new_writers, survey_nodes},
 };
 use http::StatusCode;
 use std::{
@@ -91,6 +93,12 @@ impl ProjectFacts {
         stack: &str,
         request: &DeployRequest,
     ) -> ApiResult<Self> {
+        // The plan of a project does not cover a deployment that gives up `--compose`.
+        if request.stack.project.is_none() {
+            let specs = request.stack.services.iter().map(|service| &service.spec);
+            check_new_writers(context, view, &Vec::from_iter(specs)).await?;
+        }
+
         let (surveys, exposed_ports) = tokio::join!(
             survey_nodes(context, view, stack, &request.stack),
             Box::pin(read_exposed_ports(context, view, stack, request)),

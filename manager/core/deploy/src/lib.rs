@@ -50,7 +50,7 @@ pub use plan::{count_tasks, describe_removal, describe_service, plan_update};
 pub use project::{
     ExposedPorts, InheritedPort, MembersOnOneCopy, NewWriters, ProjectDataLeft, ProjectPlan,
     StalePort, Surveys, VolumeTaken, add_route_ports, check_members_get_copies,
-    check_project_data_kept, check_volumes_not_taken, check_volumes_still_free, list_routed_images,
-    plan_images, plan_project, replaces_task, survey_request,
+    check_project_data_kept, check_volumes_not_taken, check_volumes_still_free, concerns_project,
+    list_routed_images, plan_images, plan_project, replaces_task, survey_request,
 };
 pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};

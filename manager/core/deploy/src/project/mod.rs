@@ -38,7 +38,7 @@ mod writers;
 
 pub use images::plan_images;
 pub use inventory::{Surveys, survey_request};
-pub use new_writers::NewWriters;
+pub use new_writers::{NewWriters, concerns_project};
 pub use plan::{ProjectPlan, replaces_task};
 pub use route_ports::{
     ExposedPorts, InheritedPort, StalePort, add_route_ports, list_routed_images,

@@ -11,6 +11,7 @@ use super::{
 };
 use std::collections::BTreeSet;
 use swarm_access::View;
+use swarm_state::State;
 use swarm_types::{
     ServiceSpec,
     access::stack_of,
@@ -29,9 +30,21 @@ pub struct NewWriters {
 impl NewWriters {
     /// Returns `None` if the change to `specs` needs no node. They belong to one stack.
     pub fn find<'a>(view: &View, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Option<Self> {
+        let state = &view.state;
+        let mut specs = Vec::from_iter(specs);
+        specs.retain(|spec| concerns_project(state, spec));
+
+        // A sidecar starts with its primary, although its own spec does not change.
+        let names = BTreeSet::from_iter(specs.iter().map(|spec| &spec.name));
+        let sidecars = specs.iter().flat_map(|spec| state.sidecars_of(spec));
+        let unchanged_sidecars = sidecars
+            .map(|sidecar| &*sidecar.current.spec)
+            .filter(|sidecar| !names.contains(&sidecar.name));
+
         let services = specs
-            .into_iter()
-            .filter(|spec| is_of_project(spec))
+            .iter()
+            .copied()
+            .chain(unchanged_sidecars)
             .map(|spec| StackServiceSpec { spec: spec.clone(), depends_on: Vec::new() });
         let changed = StackSpec { services: services.collect(), ..StackSpec::default() };
 
@@ -65,4 +78,11 @@ impl NewWriters {
         let inventory = Inventory::new(view, &self.project.name, &self.project, &self.changed);
         explain_other_writer(&inventory.ok()?.with_surveys(surveys), &self.changed)
     }
+}
+
+/// Whether the service has `--compose` before or after its change to `spec`.
+#[must_use]
+pub fn concerns_project(state: &State, spec: &ServiceSpec) -> bool {
+    let stored = state.service_named(&spec.name);
+    is_of_project(spec) || stored.is_some_and(|stored| is_of_project(&stored.current.spec))
 }

@@ -15,6 +15,7 @@ use swarm_types::{
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, SHARED_LABEL, Storage, declared_targets},
     deploy::{StackSpec, tied_node},
+    sidecar::primary_name,
     volumes::{VolumeWriters, WRITERS_LABEL, writers_label},
 };
 
@@ -34,14 +35,20 @@ pub(super) fn list_new_sources<'a>(
     let mut new_sources = BTreeSet::new();
     for spec in stack.services.iter().map(|service| &service.spec) {
         let sources = written_sources(spec);
-        new_sources.extend(sources.filter(|source| begins_to_write(inventory, spec, source)));
+        new_sources
+            .extend(sources.filter(|source| begins_to_write(inventory, stack, spec, source)));
     }
     new_sources
 }
 
-/// Whether the stack does not write `source` now, and would with `spec`, which mounts it without
-/// `:ro`.
-fn begins_to_write(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str) -> bool {
+/// Whether the deployed stack does not write `source`, and would with `spec` of the changed
+/// `stack`. That spec mounts it without `:ro`.
+fn begins_to_write(
+    inventory: &Inventory<'_>,
+    stack: &StackSpec,
+    spec: &ServiceSpec,
+    source: &str,
+) -> bool {
     let users = inventory.deployed_users(source);
 
     // The takeover makes the data the stack's, also without a replica.
@@ -49,19 +56,31 @@ fn begins_to_write(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str) 
         return true;
     }
 
-    // The stack may have paused, or only read, so that Compose could run again.
+    // Compose may run again while the stack has paused, only reads, or has only a job there.
     let is_written = users.into_iter().any(|user| {
-        may_have_tasks(inventory, user) && written_sources(user).any(|own| own == source)
+        let is_running = !user.mode.is_job() && may_have_tasks(deployed_owner(inventory, user));
+        is_running && written_sources(user).any(|own| own == source)
     });
-    !is_written && may_have_tasks(inventory, spec)
+
+    let primary = primary_name(&spec.labels);
+    let mut changed = stack.services.iter().map(|service| &service.spec);
+    let owner = changed
+        .find(|other| Some(&other.name) == primary.as_ref())
+        .unwrap_or_else(|| deployed_owner(inventory, spec));
+
+    !is_written && may_have_tasks(owner)
 }
 
-fn may_have_tasks(inventory: &Inventory<'_>, spec: &ServiceSpec) -> bool {
-    // A sidecar has the count of its primary.
-    let owner = inventory.state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
-    let count = owner.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+/// Returns the spec that has the count of the service. For a sidecar that is its primary's.
+fn deployed_owner<'a>(inventory: &Inventory<'a>, spec: &'a ServiceSpec) -> &'a ServiceSpec {
+    inventory.state.primary_of(spec).map_or(spec, |primary| &primary.current.spec)
+}
 
-    count != Some(0) || owner.labels.contains_key(AUTOSCALE_LABEL)
+fn may_have_tasks(spec: &ServiceSpec) -> bool {
+    let replicas = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+    let completions = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
+
+    replicas.or(completions) != Some(0) || spec.labels.contains_key(AUTOSCALE_LABEL)
 }
 
 /// The tasks take the place of these containers, so no label allows both.
@@ -96,7 +115,7 @@ fn explain_standalone_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Op
         let mut specs = stack.services.iter().map(|service| &service.spec);
         let contested = specs.find_map(|spec| {
             let claim = find_exclusive_claim(spec, source)?;
-            let is_new = begins_to_write(inventory, spec, source);
+            let is_new = begins_to_write(inventory, stack, spec, source);
             (is_new && may_use_copy(inventory, spec, source, node)).then_some((spec, claim))
         });
         let Some((spec, claim)) = contested else { continue };
@@ -127,7 +146,7 @@ fn explain_stack_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<
     for spec in stack.services.iter().map(|service| &service.spec) {
         for path in written_claims(spec).filter_map(|claim| bound_path(claim.mount)) {
             let Some(claim) = find_exclusive_claim(spec, path) else { continue };
-            if !begins_to_write(inventory, spec, path) || !inventory.may_read(path) {
+            if !begins_to_write(inventory, stack, spec, path) || !inventory.may_read(path) {
                 continue;
             }
 

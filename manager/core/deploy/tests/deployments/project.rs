@@ -313,6 +313,33 @@ fn a_stack_that_has_paused_or_only_read_begins_to_write() {
 }
 
 #[test]
+fn a_sidecar_a_job_and_a_service_that_leaves_its_project_begin_to_write() {
+    let paused = json!({"Replicated": {"Replicas": 0}});
+    let job = json!({"ReplicatedJob": {"TotalCompletions": 1}});
+
+    for (case, file, mode) in
+        [("sidecar", "; data", &paused), ("job", "data", &job), ("leaves", "data", &paused)]
+    {
+        let mut fixture = with_standalone_writer("shop_data");
+        let mut stack = fixture.parse(LAPTOP, file);
+        let mut changed = stack.services[0].spec.clone();
+        stack.services[0].spec.mode = serde_json::from_value(mode.clone()).unwrap();
+        match case {
+            "sidecar" => {
+                stack.services[1].spec.labels.insert(sidecar::SIDECAR_LABEL.into(), "s0".into());
+            }
+            "job" => changed.mode = stack.services[0].spec.mode.clone(),
+            _ => drop(changed.labels.remove(COMPOSE_LABEL)),
+        }
+        fixture.store(&stack);
+
+        let writers = NewWriters::find(&fixture.view, [&changed]).expect(case);
+
+        assert!(writers.explain_other_writer(&fixture.view, &fixture.surveys).is_some(), "{case}");
+    }
+}
+
+#[test]
 fn a_container_of_compose_that_binds_the_folder_of_a_volume_prevents_its_takeover() {
     let mut fixture = with_standalone_writer("/srv/db");
     fixture.survey(3).mounts[0].service = "s0".into();
