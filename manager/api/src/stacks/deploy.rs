@@ -17,9 +17,9 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_deploy::{
-    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision, delete_stack,
-    deploy_order, describe_removal, describe_service, diff_payloads, is_deployed, plan_rollback,
-    start_deployment,
+    DeploymentOptions, LeaderTime, StackWriter, advance_deployment, capture_revision,
+    concerns_project, delete_stack, deploy_order, describe_removal, describe_service,
+    diff_payloads, is_deployed, plan_rollback, start_deployment,
 };
 use swarm_state::{DeploymentAuthor, Object, StackRevision};
 use swarm_types::{
@@ -43,13 +43,14 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
     let name = &request.target;
     let services = &body.stack.services;
 
-    let facts = match body.stack.project {
-        Some(_) => {
-            let view = request.authorize(linearizable_state(&context.store).await?)?;
-            require_stack(&view, name)?;
-            ProjectFacts::gather(context, &view, name, &body).await?
-        }
-        None => ProjectFacts::default(),
+    let was_project =
+        || services.iter().any(|service| concerns_project(&context.store.state(), &service.spec));
+    let facts = if body.stack.project.is_some() || was_project() {
+        let view = request.authorize(linearizable_state(&context.store).await?)?;
+        require_stack(&view, name)?;
+        ProjectFacts::gather(context, &view, name, &body).await?
+    } else {
+        ProjectFacts::default()
     };
 
     let plan_write = |view: &View| {
