@@ -65,7 +65,7 @@ pub use pattern::{InvalidPattern, Pattern};
 pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, TaskTls, UpstreamProtocol};
 pub use route_spec::{InvalidRoute, RouteSpec};
 pub use rule::{RequestHead, Rule, TextMatcher};
-pub use rule_parser::list_exact_hosts;
+pub use rule_parser::may_share_host;
 pub use table::RouteTable;
 pub use table_budget::{
     BudgetOwner, Excess, STACK_BYTES_MAX, TABLE_BYTES_MAX, find_fair_share, select_fitting,

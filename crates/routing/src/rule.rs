@@ -126,6 +126,25 @@ impl Rule {
         }
     }
 
+    /// Whether `other` names all of its hosts exactly, and this rule matches none of them.
+    pub(crate) fn excludes_hosts_of(&self, other: &Self) -> bool {
+        let is_excluded = |host: &str| !host.starts_with("*.") && !self.may_match_host(host);
+        other.requires_host() && other.hosts().into_iter().all(is_excluded)
+    }
+
+    fn may_match_host(&self, host: &str) -> bool {
+        match self {
+            Self::Host(own) => match own.strip_prefix("*.") {
+                Some(domain) => parent_domain(host) == Some(domain),
+                None => own == host,
+            },
+            Self::HostRegexp(pattern) => pattern.is_match(host, &WorkMeter::new(usize::MAX)),
+            Self::All(rules) => rules.iter().all(|rule| rule.may_match_host(host)),
+            Self::Any(rules) => rules.iter().any(|rule| rule.may_match_host(host)),
+            _ => true,
+        }
+    }
+
     pub(crate) fn reads_path(&self) -> bool {
         match self {
             Self::Path(_) | Self::PathPrefix(_) | Self::PathSegments(_) => true,

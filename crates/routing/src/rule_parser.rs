@@ -45,15 +45,13 @@ pub(crate) fn parse_rule(text: &str) -> Result<Rule, InvalidRule> {
     if parser.rest.trim().is_empty() { Ok(rule) } else { Err(parser.syntax_error("&& or ||")) }
 }
 
-/// Returns the only hosts that a rule in Traefik's syntax matches. `None` if it is invalid, or may
-/// match other hosts.
+/// Whether two rules in Traefik's syntax may match the same host. It is `true` if either is invalid,
+/// or if neither names all of its hosts exactly.
 #[must_use]
-pub fn list_exact_hosts(text: &str) -> Option<Vec<String>> {
-    let rule = parse_rule(text).ok()?;
-    let hosts = rule.hosts();
+pub fn may_share_host(one: &str, other: &str) -> bool {
+    let (Ok(one), Ok(other)) = (parse_rule(one), parse_rule(other)) else { return true };
 
-    let has_wildcard = hosts.iter().any(|host| host.starts_with("*."));
-    (rule.requires_host() && !has_wildcard).then(|| hosts.into_iter().map(str::to_owned).collect())
+    !one.excludes_hosts_of(&other) && !other.excludes_hosts_of(&one)
 }
 
 /// Returns a rule for the hosts that an invalid rule appears to name.

@@ -108,10 +108,18 @@ fn choose_entry_point<'a>(
     let name = free.find(|name| {
         has_usual_name(name, kind) && !matches!(find_public_port(name), Some("80" | "443"))
     })?;
-    config.omissions.push(format!(
+    let difference = format!(
         "the address of the entry point {name}: the proxy serves its routers on all addresses, \
          by default on port {port}"
-    ));
+    );
+
+    // Traefik listens on one address, or its port is not published.
+    let is_private = find_public_port(name).is_none();
+    if is_private {
+        config.exposures.push(difference);
+    } else {
+        config.omissions.push(difference);
+    }
     Some(name)
 }
 

@@ -8,8 +8,8 @@
 use super::{options::Options, sources::TraefikConfig};
 use regex_lite::Regex;
 use std::collections::BTreeSet;
-use swarm_routing::{is_traefik_image, list_exact_hosts};
-use swarm_types::{Labels, ProxySpec, ServiceSpec};
+use swarm_routing::{is_traefik_image, may_share_host};
+use swarm_types::{HttpsRedirect, Labels, ProxySpec, ServiceSpec};
 
 const PROVIDERS: [&str; 2] = ["providers.docker", "providers.swarm"];
 /// The kinds of middlewares that refuse no request. An unknown kind may be a guard.
@@ -26,21 +26,29 @@ struct RoutedService<'a> {
 
 impl<'a> RoutedService<'a> {
     fn of(spec: &'a ServiceSpec) -> Option<Self> {
-        let labels =
-            spec.labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone()));
-        let options = Options(labels.collect()).take_section("traefik");
+        let options = read_labels(spec);
 
-        let routers = options.clone().take_children("http.routers");
-        let rules = routers.into_iter().filter_map(|(_, mut router)| router.take("rule"));
+        // `noop@internal` and `api@internal` pass no request to a task.
+        let routers = options.clone().take_children("http.routers").into_iter();
+        let rules = routers
+            .filter(|(_, router)| !router.get("service").ends_with("@internal"))
+            .filter_map(|(_, mut router)| router.take("rule"));
         let rules = Vec::from_iter(rules);
 
         // Traefik's own service is removed in the move.
-        let container = spec.task_template.container_spec.as_ref();
-        let is_traefik = container.is_some_and(|container| is_traefik_image(&container.image));
-        let is_served = !is_traefik && !is_off(&options, "enable") && !rules.is_empty();
-
+        let is_served = !runs_traefik(spec) && !is_off(&options, "enable") && !rules.is_empty();
         is_served.then_some(Self { spec, options, rules })
     }
+}
+
+fn read_labels(spec: &ServiceSpec) -> Options {
+    let labels = spec.labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone()));
+    Options(labels.collect()).take_section("traefik")
+}
+
+fn runs_traefik(spec: &ServiceSpec) -> bool {
+    let container = spec.task_template.container_spec.as_ref();
+    container.is_some_and(|container| is_traefik_image(&container.image))
 }
 
 /// `config` must still have its routers and its providers. `imported` is the result of the import,
@@ -53,62 +61,82 @@ pub(super) fn list_exposures(
 ) -> Vec<String> {
     let services = Vec::from_iter(specs.iter().filter_map(RoutedService::of));
 
-    let mut exposures = list_lost_guards(config, imported, &services);
+    // The arguments may lack the stack file, so the running service counts too.
+    let running = specs.iter().filter(|spec| runs_traefik(spec)).map(read_labels);
+    let of_traefik = running.chain([config.container.labels.clone()]).map(|own| ("swarm", own));
+    let of_files = config.dynamic_files.iter().map(|file| ("file", file.clone()));
+
+    let mut lost_routers = BTreeSet::new();
+    for (provider, options) in of_files.chain(of_traefik) {
+        lost_routers.extend(list_lost_routers(provider, options, imported, &services));
+    }
+
+    let mut exposures = Vec::from_iter(lost_routers);
     exposures.extend(services.iter().filter_map(|service| describe_hidden(config, service)));
     exposures.extend(describe_allow_lists(stored, imported, &services));
+    exposures.extend(describe_unguarded_port(imported));
     exposures
 }
 
-/// Covers the routers of the files and of Traefik's own service, which the import leaves out.
-fn list_lost_guards(
-    config: &TraefikConfig,
+/// Covers the routers in `options`, which the import leaves out. Any of them keeps its requests
+/// from the services, also without a guard.
+fn list_lost_routers(
+    provider: &str,
+    mut options: Options,
     imported: &ProxySpec,
     services: &[RoutedService<'_>],
 ) -> Vec<String> {
-    let files = config.dynamic_files.iter().map(|file| ("file", file));
+    let mut routers = options.take_children("http.routers");
+    // The rule for all names belongs to a port of its own, such as that of a database.
+    let of_tcp = options.take_children("tcp.routers").into_iter();
+    routers.extend(of_tcp.filter(|(_, router)| !router.get("rule").contains("`*`")));
+
     let mut exposures = Vec::new();
+    for (name, mut router) in routers {
+        let rule = router.get("rule").replace("HostSNI", "Host");
+        let middlewares = router.take_list("middlewares");
 
-    for (provider, options) in files.chain([("swarm", &config.container.labels)]) {
-        for (name, mut router) in options.clone().take_children("http.routers") {
-            if !may_refuse(&mut router, provider, imported) {
-                continue;
-            }
+        // The usual redirect of all HTTP hides nothing that HTTPS does not serve.
+        let only_redirects = !middlewares.is_empty()
+            && has_only_kinds(&middlewares, provider, imported, &["redirectscheme"]);
+        if only_redirects {
+            continue;
+        }
 
-            let rule = router.get("rule");
-            let successors = services
-                .iter()
-                .filter(|service| service.rules.iter().any(|own| may_share_host(own, rule)))
-                .map(|service| service.spec.name.as_str());
-            let successors = Vec::from_iter(successors).join(", ");
+        let successors = services
+            .iter()
+            .filter(|service| service.rules.iter().any(|own| may_share_host(own, &rule)))
+            .map(|service| service.spec.name.as_str());
+        let successors = Vec::from_iter(successors).join(", ");
 
-            if !successors.is_empty() {
-                exposures.push(format!(
-                    "the requests of the router {name}@{provider} may reach {successors} without \
-                     its guards; move it to the labels of a service that stays"
-                ));
-            }
+        if !successors.is_empty() {
+            exposures.push(format!(
+                "the requests of the router {name}@{provider} may reach {successors} instead; move \
+                 it with its guards to the labels of a service that stays"
+            ));
         }
     }
 
     exposures
 }
 
-/// `provider` is that of a middleware whose name has none.
-fn may_refuse(router: &mut Options, provider: &str, imported: &ProxySpec) -> bool {
-    let middlewares = router.take_list("middlewares");
-    if middlewares.is_empty() {
-        // This service answers each request with 418.
-        return router.get("service") == "noop@internal";
-    }
+/// `provider` is that of a middleware whose name has none. Another service may define one, so a
+/// middleware without an imported definition has none of the `kinds`.
+fn has_only_kinds(
+    middlewares: &[String],
+    provider: &str,
+    imported: &ProxySpec,
+    kinds: &[&str],
+) -> bool {
+    let definitions = list_definitions(imported);
 
-    middlewares.iter().any(|reference| {
+    middlewares.iter().all(|reference| {
         let reference = reference.to_ascii_lowercase().replace("@docker", "@swarm");
         let name =
             if reference.contains('@') { reference } else { format!("{reference}@{provider}") };
 
-        // Another service may define it, so one without a definition counts as a guard.
-        let kinds = list_definitions(imported).list_children(&name);
-        kinds.is_empty() || kinds.iter().any(|kind| !OPEN_KINDS.contains(&kind.as_str()))
+        let own_kinds = definitions.list_children(&name);
+        !own_kinds.is_empty() && own_kinds.iter().all(|kind| kinds.contains(&kind.as_str()))
     })
 }
 
@@ -116,11 +144,25 @@ fn list_definitions(proxy: &ProxySpec) -> Options {
     Options(proxy.middlewares.clone().unwrap_or_default())
 }
 
-fn may_share_host(one_rule: &str, other_rule: &str) -> bool {
-    match (list_exact_hosts(one_rule), list_exact_hosts(other_rule)) {
-        (Some(one), Some(other)) => one.iter().any(|host| other.contains(host)),
-        _ => true,
-    }
+/// The proxy may serve a router on a port on which Traefik only redirects, or does not listen.
+fn describe_unguarded_port(imported: &ProxySpec) -> Option<String> {
+    let entry_points = imported.entry_points();
+    let lacks_guard = |own: &[String], other: &[String]| {
+        let lacking = Vec::from_iter(other.iter().filter(|name| !own.contains(name)).cloned());
+        !has_only_kinds(&lacking, "file", imported, &OPEN_KINDS)
+    };
+    let (http, https) = (&entry_points.http.middlewares, &entry_points.https.middlewares);
+
+    let message = if entry_points.redirect == HttpsRedirect::Off && lacks_guard(http, https) {
+        "HTTP may serve the sites without the guards of the entry point for HTTPS; run \
+         `swarm update --proxy-redirect permanent` first"
+    } else if lacks_guard(https, http) {
+        "HTTPS may serve the sites without the guards of the entry point for HTTP; give them to \
+         both entry points"
+    } else {
+        return None;
+    };
+    Some(message.to_owned())
 }
 
 /// The proxy serves each router with a rule, and has neither setting that hides one.
@@ -141,7 +183,8 @@ fn describe_hidden(config: &TraefikConfig, service: &RoutedService<'_>) -> Optio
     })?;
 
     Some(format!(
-        "the service {} would be served, although {reason}; traefik.enable=false hides it",
+        "the service {} would be served, although {reason}; if it must stay hidden, give it \
+         traefik.enable=false",
         service.spec.name
     ))
 }
@@ -170,11 +213,15 @@ fn describe_allow_lists(
         definitions.extend(service.options.clone().take_children("http.middlewares"));
     }
 
+    let by_rule = services
+        .iter()
+        .filter(|service| service.rules.iter().any(|rule| rule.contains("ClientIP")))
+        .map(|service| format!("ClientIP of {}", service.spec.name));
     let allow_lists = definitions
         .into_iter()
         .filter(|(_, options)| ALLOW_LIST_KINDS.iter().any(|kind| options.is_on(kind)))
         .map(|(name, _)| name);
-    let names = Vec::from_iter(BTreeSet::from_iter(allow_lists)).join(", ");
+    let names = Vec::from_iter(BTreeSet::from_iter(allow_lists.chain(by_rule))).join(", ");
 
     (!names.is_empty()).then(|| {
         format!(

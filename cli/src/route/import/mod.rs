@@ -7,7 +7,7 @@
 //! - A guard that cannot be imported closes its routes, or fails the import if it guards a whole
 //!   entry point.
 //! - Nothing is stored without `--force` if the proxy may serve a request that Traefik refuses.
-//!   `exposure` alone finds those.
+//!   `exposure` finds those, and `entry_points` adds a private address.
 
 mod container;
 mod file_kind;
@@ -163,7 +163,8 @@ fn build_request(
     let acme_certificates = certificates::import_acme_certificates(config, &proxy.acme)?;
     let secrets = certificates::import_certificate_files(config);
 
-    config.exposures = exposure::list_exposures(config, stored, &proxy, services);
+    let exposures = exposure::list_exposures(config, stored, &proxy, services);
+    config.exposures.extend(exposures);
     report_unread_options(config);
     Ok(RouteImport { proxy: Some(Box::new(proxy)), zones, acme_certificates, secrets })
 }

@@ -170,6 +170,8 @@ fn an_omitted_router_is_an_exposure_if_it_guards_the_host_of_a_service() {
         ("Host(`a.test`) && PathPrefix(`/admin`)", "middlewares: [auth]", true),
         ("PathPrefix(`/.git`)", "service: noop@internal", true),
         ("Host(`a.test`)", "middlewares: [https, elsewhere@swarm]", true),
+        ("Host(`a.test`) && Path(`/admin`)", "service: other", true),
+        ("HostRegexp(`.+[.]lan`)", "middlewares: [auth]", false),
         ("Host(`dashboard.test`)", "middlewares: [auth]", false),
         ("PathPrefix(`/`)", "middlewares: [https], service: noop@internal", false),
     ] {
@@ -208,12 +210,39 @@ fn a_service_that_traefik_hides_is_an_exposure() {
 }
 
 #[test]
+fn a_port_that_is_private_or_lacks_the_guard_of_the_other_is_an_exposure() {
+    let guarded = "{middlewares: [auth@file]}";
+    let redirects = "{redirections: {entryPoint: {to: websecure}}}";
+
+    for (address, http, https, expected) in [
+        (":80", "{}", guarded, "HTTP may serve"),
+        (":80", guarded, "{}", "HTTPS may serve"),
+        ("127.0.0.1:80", "{}", "{}", "the address of"),
+        (":80", redirects, guarded, ""),
+        (":80", guarded, guarded, ""),
+    ] {
+        let file = format!(
+            "entryPoints: {{web: {{address: '{address}', http: {http}}}, \
+             websecure: {{address: ':443', http: {https}}}}}"
+        );
+
+        let exposures = find_exposures(&file, &[]);
+
+        assert!(exposures.starts_with(expected), "{file}: {exposures}");
+        assert_eq!(exposures.is_empty(), expected.is_empty(), "{file}: {exposures}");
+    }
+}
+
+#[test]
 fn trusted_addresses_are_an_exposure_beside_an_allow_list() {
     let file = "entryPoints: {web: {address: ':80', forwardedHeaders: {trustedIPs: [10.0.0.0/8]}}}";
     let allow_list = ("traefik.http.middlewares.office.ipAllowList.sourceRange", "192.0.2.0/24");
 
     assert_eq!(find_exposures(file, &[]), "");
     assert!(find_exposures(file, &[allow_list]).contains("the allow lists office would check"));
+
+    let by_rule = ("traefik.http.routers.office.rule", "ClientIP(`192.0.2.0/24`)");
+    assert!(find_exposures(file, &[by_rule]).contains("ClientIP of www"));
 }
 
 #[test]
