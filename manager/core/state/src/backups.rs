@@ -201,10 +201,18 @@ pub struct BackupSnapshot {
     /// snapshots never go back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_time: Option<Timestamp>,
-    /// The last listing of the repository lacked it. The record stays until the snapshot returns or
-    /// expires, or until `swarm backup accept`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_missing: bool,
+    /// Set while the last listing of the repository lacks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<SnapshotLoss>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotLoss {
+    /// The record stays until the snapshot returns or expires.
+    Reported,
+    /// `swarm backup accept` has given it up. Only the next listing drops the record, because the
+    /// operator may have put the snapshot back since the last one.
+    Accepted,
 }
 
 impl BackupSnapshot {
@@ -275,6 +283,12 @@ pub enum BackupRunKind {
 }
 
 impl BackupSource {
+    /// Whether the target has lost a snapshot that no admin has given up.
+    #[must_use]
+    pub fn has_unaccepted_loss(&self) -> bool {
+        self.snapshots.iter().any(|snapshot| snapshot.loss == Some(SnapshotLoss::Reported))
+    }
+
     #[must_use]
     pub fn new(id: BackupSourceId, subject: BackupSubject, now: Timestamp) -> Self {
         Self {

@@ -48,15 +48,15 @@ pub(crate) fn find_faults(
     };
 
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
-        let advice = if source.is_retired {
-            format!(
-                "Repair the target and run `swarm backup verify {name}`, or give up these backups \
-                 with `swarm backup accept {name}`"
-            )
-        } else if source.snapshots.iter().any(|snapshot| snapshot.is_missing) {
+        let advice = if source.has_unaccepted_loss() {
             format!(
                 "Put the deleted files back, or give them up with `swarm backup accept {name}`. \
                  Then run `swarm backup verify {name}`"
+            )
+        } else if source.is_retired {
+            format!(
+                "Repair the target and run `swarm backup verify {name}`, or give up these backups \
+                 with `swarm backup accept {name}`"
             )
         } else {
             format!(

@@ -13,7 +13,7 @@ use crate::cron::{ScheduleError, calendar::Calendar};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{
     BackupRun, BackupRunKind, BackupSettings, BackupSource, BackupSubject, Change, Key, Object,
-    Requester, Service, State,
+    Requester, Service, SnapshotLoss, State,
 };
 use swarm_types::{
     IdSource, ServiceSpec, Timestamp,
@@ -260,7 +260,9 @@ pub fn request_run(
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 ///
-/// It drops the records of the snapshots that the target has lost.
+/// For a source that has lost snapshots, it gives up only those. The operator has followed the
+/// advice for that problem, and may not know of another one.
+///
 /// For the state, it also accepts that a former owner of the target was seen.
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
@@ -269,7 +271,13 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
-        source.snapshots.retain(|snapshot| !snapshot.is_missing);
+        if source.has_unaccepted_loss() {
+            for loss in source.snapshots.iter_mut().filter_map(|snapshot| snapshot.loss.as_mut()) {
+                *loss = SnapshotLoss::Accepted;
+            }
+            continue;
+        }
+
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = None);
 
         // Retired data has no labels that could give it new dates.
@@ -288,7 +296,7 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
 }
 
 /// Drops the records of the retired sources that have failed their verification, because no backup
-/// can repair them.
+/// can repair them. [`accept_shrinkage`] first gives up only the lost snapshots, if there are any.
 ///
 /// It ignores the minimum age, and takes the bytes out of the stack's share. So the client must be
 /// an admin of the cluster.
@@ -298,7 +306,9 @@ pub fn forget_damaged_sources(
     selects: &dyn Fn(&BackupSource) -> bool,
 ) -> Vec<Change> {
     let is_damaged = |source: &BackupSource| {
-        source.last_verification.as_ref().is_some_and(|attempt| attempt.failure.is_some())
+        let verification = source.last_verification.as_ref();
+        verification.is_some_and(|attempt| attempt.failure.is_some())
+            && !source.has_unaccepted_loss()
     };
 
     let mut sources = SourceDrafts::new(state);

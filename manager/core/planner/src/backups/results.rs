@@ -17,7 +17,7 @@ use std::{
 };
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
-    Change, Cluster, Object, Requester, SavedImage, State,
+    Change, Cluster, Object, Requester, SavedImage, SnapshotLoss, State,
 };
 use swarm_types::{Timestamp, limits::printable, status_text::is_freeze_overrun};
 
@@ -290,18 +290,21 @@ fn record_prune(
 /// a problem, and so that no prune takes the snapshot for a leftover if it is put back.
 fn mark_missing(source: &mut BackupSource, listed: &[BackupSnapshot]) -> Result<(), String> {
     let listed_ids = BTreeSet::from_iter(listed.iter().map(|snapshot| &snapshot.id));
-    let is_right_directory = has_newest(source, listed);
-
-    let mut missing_times = Vec::new();
     for own in &mut source.snapshots {
-        let is_listed = listed_ids.contains(&own.id);
-        // `swarm backup accept` drops the marked records, and a wrong directory proves no loss.
-        own.is_missing = !is_listed && is_right_directory;
-        if !is_listed {
-            missing_times.push(own.time);
-        }
+        own.loss = if listed_ids.contains(&own.id) {
+            None
+        } else {
+            own.loss.or(Some(SnapshotLoss::Reported))
+        };
     }
 
+    // The newest record stays until the next backup, or a restore would silently take older files.
+    let newest = source.snapshots.pop();
+    source.snapshots.retain(|own| own.loss != Some(SnapshotLoss::Accepted));
+    source.snapshots.extend(newest);
+
+    let missing = source.snapshots.iter().filter(|own| own.loss.is_some());
+    let missing_times = Vec::from_iter(missing.map(|own| own.time));
     match missing_times[..] {
         [] => Ok(()),
         [time] => Err(format!("the snapshot of {time} is missing in the target")),

@@ -484,7 +484,9 @@ fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_accepted() {
     leader.nights(2);
     assert!(error(&leader).unwrap().ends_with("is missing in the target"));
 
+    // The operator puts it back, and accepts before any listing has shown that.
     leader.stored().insert(0, lost.clone());
+    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
     leader.nights(1);
     assert_eq!(error(&leader), None);
     assert_eq!(leader.source("data").snapshots[0].id, lost.id);
@@ -494,6 +496,25 @@ fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_accepted() {
     leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
     assert_eq!(leader.nights(1), leader.source("data").snapshots.len());
     assert_eq!(error(&leader), None);
+}
+
+#[test]
+fn accepting_a_lost_snapshot_gives_up_no_other() {
+    let mut leader = Leader::new(database(), "last=9");
+    leader.nights(2);
+    leader.stored().remove(0);
+    leader.nights(1);
+
+    let mut source = (*leader.source("data")).clone();
+    source.is_retired = true;
+    source.snapshots[1].held_below_bytes = Some(u64::MAX);
+    let change = swarm_state::Change::update(swarm_state::Object::BackupSource(Arc::new(source)));
+    leader.world.commit(Actor::Operator, vec![change]);
+
+    assert!(backups::forget_damaged_sources(&leader.world.state, &|_| true).is_empty());
+    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+
+    assert!(leader.source("data").snapshots[1].held_below_bytes.is_some());
 }
 
 #[test]
