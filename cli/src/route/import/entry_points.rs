@@ -1,6 +1,6 @@
 //! Maps Traefik's entry points to the two ports of the proxy.
 
-use super::{container::is_any_address, sources::TraefikConfig};
+use super::{container::is_any_address, exposure::REDIRECT_REMEDY, sources::TraefikConfig};
 use crate::{error::CliResult, swarm_cmd::parse_subnet};
 use std::collections::BTreeSet;
 use swarm_routing::{RouteKind, find_entry_point};
@@ -59,6 +59,13 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
         && let Some(redirect) = read_redirect(config, name, https)
     {
         settings.redirect = redirect;
+    }
+
+    if http.is_none() && settings.redirect == HttpsRedirect::Off {
+        config.exposures.push(format!(
+            "Traefik has no public entry point for HTTP, and the proxy would serve routers there; \
+             {REDIRECT_REMEDY}"
+        ));
     }
 
     for name in names.iter().filter(|name| ![http, https].contains(&Some(*name))) {

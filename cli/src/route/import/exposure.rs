@@ -16,6 +16,8 @@ const PROVIDERS: [&str; 2] = ["providers.docker", "providers.swarm"];
 const OPEN_KINDS: [&str; 4] = ["compress", "headers", "redirectregex", "redirectscheme"];
 const ALLOW_LIST_KINDS: [&str; 2] = ["ipallowlist", "ipwhitelist"];
 
+pub(super) const REDIRECT_REMEDY: &str = "run `swarm update --proxy-redirect permanent` first";
+
 /// A service that the proxy serves by Traefik's labels.
 struct RoutedService<'a> {
     spec: &'a ServiceSpec,
@@ -96,12 +98,14 @@ fn list_lost_routers(
         let rule = router.get("rule").replace("HostSNI", "Host");
         let middlewares = router.take_list("middlewares");
 
-        // The usual redirect of all HTTP hides nothing that HTTPS does not serve.
+        // Without the redirect, an open router for HTTP would bypass the guards of HTTPS.
         let only_redirects = !middlewares.is_empty()
             && has_only_kinds(&middlewares, provider, imported, &["redirectscheme"]);
-        if only_redirects {
-            continue;
-        }
+        let remedy = match (only_redirects, imported.entry_points().redirect) {
+            (true, HttpsRedirect::Off) => REDIRECT_REMEDY,
+            (true, HttpsRedirect::Permanent | HttpsRedirect::Temporary) => continue,
+            (false, _) => "move it with its guards to the labels of a service that stays",
+        };
 
         let successors = services
             .iter()
@@ -111,8 +115,8 @@ fn list_lost_routers(
 
         if !successors.is_empty() {
             exposures.push(format!(
-                "the requests of the router {name}@{provider} may reach {successors} instead; move \
-                 it with its guards to the labels of a service that stays"
+                "the requests of the router {name}@{provider} may reach {successors} instead; \
+                 {remedy}"
             ));
         }
     }
@@ -153,16 +157,18 @@ fn describe_unguarded_port(imported: &ProxySpec) -> Option<String> {
     };
     let (http, https) = (&entry_points.http.middlewares, &entry_points.https.middlewares);
 
-    let message = if entry_points.redirect == HttpsRedirect::Off && lacks_guard(http, https) {
-        "HTTP may serve the sites without the guards of the entry point for HTTPS; run \
-         `swarm update --proxy-redirect permanent` first"
+    if entry_points.redirect == HttpsRedirect::Off && lacks_guard(http, https) {
+        Some(format!(
+            "HTTP may serve the sites without the guards of the entry point for HTTPS; \
+             {REDIRECT_REMEDY}"
+        ))
     } else if lacks_guard(https, http) {
-        "HTTPS may serve the sites without the guards of the entry point for HTTP; give them to \
-         both entry points"
+        let message = "HTTPS may serve the sites without the guards of the entry point for HTTP; \
+                       give them to both entry points";
+        Some(message.to_owned())
     } else {
-        return None;
-    };
-    Some(message.to_owned())
+        None
+    }
 }
 
 /// The proxy serves each router with a rule, and has neither setting that hides one.

@@ -7,7 +7,7 @@
 //! - A guard that cannot be imported closes its routes, or fails the import if it guards a whole
 //!   entry point.
 //! - Nothing is stored without `--force` if the proxy may serve a request that Traefik refuses.
-//!   `exposure` finds those, and `entry_points` adds a private address.
+//!   `exposure` finds those, and `entry_points` adds the ports that Traefik does not serve.
 
 mod container;
 mod file_kind;

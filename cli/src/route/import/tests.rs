@@ -165,7 +165,7 @@ fn find_exposures(text: &str, labels: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn an_omitted_router_is_an_exposure_if_it_guards_the_host_of_a_service() {
+fn an_omitted_router_is_an_exposure_if_a_service_has_its_host() {
     for (rule, options, is_exposure) in [
         ("Host(`a.test`) && PathPrefix(`/admin`)", "middlewares: [auth]", true),
         ("PathPrefix(`/.git`)", "service: noop@internal", true),
@@ -173,7 +173,7 @@ fn an_omitted_router_is_an_exposure_if_it_guards_the_host_of_a_service() {
         ("Host(`a.test`) && Path(`/admin`)", "service: other", true),
         ("HostRegexp(`.+[.]lan`)", "middlewares: [auth]", false),
         ("Host(`dashboard.test`)", "middlewares: [auth]", false),
-        ("PathPrefix(`/`)", "middlewares: [https], service: noop@internal", false),
+        ("PathPrefix(`/`)", "middlewares: [https], service: noop@internal", true),
     ] {
         let file = format!(
             "http: {{routers: {{r: {{rule: '{rule}', {options}}}}}, middlewares: \
@@ -184,6 +184,11 @@ fn an_omitted_router_is_an_exposure_if_it_guards_the_host_of_a_service() {
 
         assert_eq!(exposures.contains("r@file may reach www"), is_exposure, "{rule}: {exposures}");
     }
+
+    let replaced = "entryPoints: {web: {address: ':80', http: {redirections: {entryPoint: {to: ':443'}}}}}\n\
+        http: {routers: {r: {rule: 'PathPrefix(`/`)', middlewares: [https]}}, \
+        middlewares: {https: {redirectScheme: {scheme: https}}}}";
+    assert_eq!(find_exposures(replaced, &[]), "");
 
     let own = "services: {t: {image: traefik, deploy: {labels: \
         ['traefik.http.routers.r.rule=Path(`/x`)', 'traefik.http.routers.r.middlewares=lan']}}}";
@@ -231,6 +236,9 @@ fn a_port_that_is_private_or_lacks_the_guard_of_the_other_is_an_exposure() {
         assert!(exposures.starts_with(expected), "{file}: {exposures}");
         assert_eq!(exposures.is_empty(), expected.is_empty(), "{file}: {exposures}");
     }
+
+    let only_https = "entryPoints: {websecure: {address: ':443'}}";
+    assert!(find_exposures(only_https, &[]).contains("no public entry point for HTTP"));
 }
 
 #[test]
