@@ -283,10 +283,10 @@ pub enum BackupRunKind {
 }
 
 impl BackupSource {
-    /// Whether the target has lost a snapshot that no admin has given up.
+    /// Whether the last listing of the repository lacked a recorded snapshot, accepted or not.
     #[must_use]
-    pub fn has_unaccepted_loss(&self) -> bool {
-        self.snapshots.iter().any(|snapshot| snapshot.loss == Some(SnapshotLoss::Reported))
+    pub fn has_lost_snapshot(&self) -> bool {
+        self.snapshots.iter().any(|snapshot| snapshot.loss.is_some())
     }
 
     #[must_use]

@@ -48,10 +48,10 @@ pub(crate) fn find_faults(
     };
 
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
-        let advice = if source.has_unaccepted_loss() {
+        let advice = if source.has_lost_snapshot() {
             format!(
                 "Put the deleted files back, or give them up with `swarm backup accept {name}`. \
-                 Then run `swarm backup verify {name}`"
+                 Then run `swarm backup verify {name}`, after another backup if the newest is lost"
             )
         } else if source.is_retired {
             format!(

@@ -260,8 +260,8 @@ pub fn request_run(
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 ///
-/// For a source that has lost snapshots, it gives up only those. The operator has followed the
-/// advice for that problem, and may not know of another one.
+/// For a source that has lost snapshots, it gives up only those, also if it is repeated. The
+/// operator has followed the advice for that problem, and may not know of another one.
 ///
 /// For the state, it also accepts that a former owner of the target was seen.
 #[must_use]
@@ -271,7 +271,7 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
-        if source.has_unaccepted_loss() {
+        if source.has_lost_snapshot() {
             for loss in source.snapshots.iter_mut().filter_map(|snapshot| snapshot.loss.as_mut()) {
                 *loss = SnapshotLoss::Accepted;
             }
@@ -307,8 +307,7 @@ pub fn forget_damaged_sources(
 ) -> Vec<Change> {
     let is_damaged = |source: &BackupSource| {
         let verification = source.last_verification.as_ref();
-        verification.is_some_and(|attempt| attempt.failure.is_some())
-            && !source.has_unaccepted_loss()
+        verification.is_some_and(|attempt| attempt.failure.is_some()) && !source.has_lost_snapshot()
     };
 
     let mut sources = SourceDrafts::new(state);

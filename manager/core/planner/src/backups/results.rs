@@ -235,6 +235,12 @@ fn record_verification(
     outcome: Result<&StepOutput, String>,
     now: Timestamp,
 ) -> Result<(), String> {
+    // The whole repository may be deleted now, and the marks would keep `swarm backup accept` from
+    // forgetting the source.
+    if source.is_retired && outcome.is_err() {
+        source.snapshots.iter_mut().for_each(|snapshot| snapshot.loss = None);
+    }
+
     let result = outcome.and_then(|output| mark_missing(source, &output.snapshots));
     source.next_part =
         if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };
@@ -299,7 +305,8 @@ fn mark_missing(source: &mut BackupSource, listed: &[BackupSnapshot]) -> Result<
     }
 
     // The newest record stays until the next backup, or a restore would silently take older files.
-    let newest = source.snapshots.pop();
+    // A retired source gets no next one.
+    let newest = if source.is_retired { None } else { source.snapshots.pop() };
     source.snapshots.retain(|own| own.loss != Some(SnapshotLoss::Accepted));
     source.snapshots.extend(newest);
 

@@ -511,9 +511,13 @@ fn accepting_a_lost_snapshot_gives_up_no_other() {
     let change = swarm_state::Change::update(swarm_state::Object::BackupSource(Arc::new(source)));
     leader.world.commit(Actor::Operator, vec![change]);
 
+    let accepted = backups::accept_shrinkage(&leader.world.state, &|_| true);
     assert!(backups::forget_damaged_sources(&leader.world.state, &|_| true).is_empty());
-    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+    leader.world.commit(Actor::Operator, accepted);
 
+    // The operator repeats the command, because the error stays until the next verification.
+    assert!(backups::forget_damaged_sources(&leader.world.state, &|_| true).is_empty());
+    assert!(backups::accept_shrinkage(&leader.world.state, &|_| true).is_empty());
     assert!(leader.source("data").snapshots[1].held_below_bytes.is_some());
 }
 
