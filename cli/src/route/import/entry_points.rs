@@ -34,7 +34,8 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
                 .into());
         }
         _ if has_tls => DefaultEntryPoints::Both,
-        _ => settings.default.unwrap_or(DefaultEntryPoints::Http),
+        // Traefik serves no HTTPS for a router without `tls` then.
+        _ => DefaultEntryPoints::Http,
     });
 
     for (kind, chosen, entry_point) in [
@@ -61,9 +62,13 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
         settings.redirect = redirect;
     }
 
-    if http.is_none() && settings.redirect == HttpsRedirect::Off {
+    // The options of a redirect remain if the proxy has none with that target.
+    let serves_http = http.is_some_and(|name| {
+        !config.static_options.is_on(&format!("entrypoints.{name}.http.redirections"))
+    });
+    if !serves_http && settings.redirect == HttpsRedirect::Off {
         config.exposures.push(format!(
-            "Traefik has no public entry point for HTTP, and the proxy would serve routers there; \
+            "Traefik serves no router over public HTTP, and the proxy would; \
              {REDIRECT_REMEDY}"
         ));
     }

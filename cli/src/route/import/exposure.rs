@@ -8,7 +8,7 @@
 use super::{options::Options, sources::TraefikConfig};
 use regex_lite::Regex;
 use std::collections::BTreeSet;
-use swarm_routing::{is_traefik_image, may_share_host};
+use swarm_routing::{RouteKind, find_entry_point, is_traefik_image, may_share_host};
 use swarm_types::{HttpsRedirect, Labels, ProxySpec, ServiceSpec};
 
 const PROVIDERS: [&str; 2] = ["providers.docker", "providers.swarm"];
@@ -98,8 +98,16 @@ fn list_lost_routers(
         let rule = router.get("rule").replace("HostSNI", "Host");
         let middlewares = router.take_list("middlewares");
 
+        // On HTTPS, `redirectScheme` passes the request on to the router's own service.
+        let entry_points = router.take_list("entrypoints");
+        let is_http = |name: &String| {
+            find_entry_point(name, imported.entry_points()) == Some(RouteKind::Http)
+        };
+        let is_only_on_http = !entry_points.is_empty() && entry_points.iter().all(is_http);
+
         // Without the redirect, an open router for HTTP would bypass the guards of HTTPS.
-        let only_redirects = !middlewares.is_empty()
+        let only_redirects = is_only_on_http
+            && !middlewares.is_empty()
             && has_only_kinds(&middlewares, provider, imported, &["redirectscheme"]);
         let remedy = match (only_redirects, imported.entry_points().redirect) {
             (true, HttpsRedirect::Off) => REDIRECT_REMEDY,

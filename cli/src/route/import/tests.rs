@@ -186,9 +186,10 @@ fn an_omitted_router_is_an_exposure_if_a_service_has_its_host() {
     }
 
     let replaced = "entryPoints: {web: {address: ':80', http: {redirections: {entryPoint: {to: ':443'}}}}}\n\
-        http: {routers: {r: {rule: 'PathPrefix(`/`)', middlewares: [https]}}, \
+        http: {routers: {r: {rule: 'PathPrefix(`/`)', entryPoints: [web], middlewares: [https]}}, \
         middlewares: {https: {redirectScheme: {scheme: https}}}}";
     assert_eq!(find_exposures(replaced, &[]), "");
+    assert_ne!(find_exposures(&replaced.replace("entryPoints: [web], ", ""), &[]), "");
 
     let own = "services: {t: {image: traefik, deploy: {labels: \
         ['traefik.http.routers.r.rule=Path(`/x`)', 'traefik.http.routers.r.middlewares=lan']}}}";
@@ -223,6 +224,7 @@ fn a_port_that_is_private_or_lacks_the_guard_of_the_other_is_an_exposure() {
         (":80", "{}", guarded, "HTTP may serve"),
         (":80", guarded, "{}", "HTTPS may serve"),
         ("127.0.0.1:80", "{}", "{}", "the address of"),
+        (":80", "{redirections: {entryPoint: {to: ':4443'}}}", "{}", "Traefik serves no router"),
         (":80", redirects, guarded, ""),
         (":80", guarded, guarded, ""),
     ] {
@@ -238,7 +240,19 @@ fn a_port_that_is_private_or_lacks_the_guard_of_the_other_is_an_exposure() {
     }
 
     let only_https = "entryPoints: {websecure: {address: ':443'}}";
-    assert!(find_exposures(only_https, &[]).contains("no public entry point for HTTP"));
+    assert!(find_exposures(only_https, &[]).contains("serves no router over public HTTP"));
+}
+
+#[test]
+fn no_router_gains_https_that_traefik_has_not_given_it() {
+    let flags = ["--entrypoints.web.address=:80".to_owned()];
+    let mut config = TraefikConfig::load(&flags, None).map_err(|error| error.to_string()).unwrap();
+    let mut stored = ProxySpec::default();
+    stored.inherit(None);
+
+    let proxy = build_request(&mut config, &stored, &[], &[]).unwrap().proxy.unwrap();
+
+    assert_eq!(proxy.entry_points().default, Some(swarm_types::DefaultEntryPoints::Http));
 }
 
 #[test]
