@@ -2,7 +2,7 @@
 
 use swarm_engine_api::percent_encode;
 
-/// `POST`: Let the backups from before a loss of data or a shorter retention expire.
+/// `POST`: Let the backups from before a loss of data or a shorter retention expire, and forget those that the target has lost.
 pub const ACCEPT_BACKUP_LOSS: &str = "/swarm/backups/accept";
 /// `POST`: Add a channel of alerts under this name.
 pub fn add_alert_channel(id: &str) -> String {
