@@ -720,6 +720,9 @@ impl Host {
         let has_lying_disk = bug == Some(Bug::LyingDisk) && host_index > 0;
         let lies = has_lying_disk.then(|| Rng::new(rng.next()));
         let founder = RemoteManager { node_id: node_id(0), addr: addr(0) };
+        let persisted = PersistedState { managers: vec![founder], ..PersistedState::default() };
+        let persisted = Arc::new(Mutex::new(persisted));
+
         let manager_setup = ManagerSetup {
             host_index,
             address_index: host_index,
@@ -731,6 +734,7 @@ impl Host {
             oracle: oracle.clone(),
             bug,
             join: vec![addr(0)],
+            agent_state: Arc::clone(&persisted),
             initial_nodes: None,
             restored: None,
             heartbeat_period: Some(HEARTBEAT_PERIOD),
@@ -747,10 +751,7 @@ impl Host {
             engine: Engine::new(Arc::clone(addresses)),
             kernel: Kernel::default(),
             task_nano_cpus: Arc::default(),
-            persisted: Arc::new(Mutex::new(PersistedState {
-                managers: vec![founder],
-                ..PersistedState::default()
-            })),
+            persisted,
             local_manager: local_manager_rx,
             running: Arc::default(),
             hint_tx: watch::Sender::default(),

@@ -1,6 +1,6 @@
 //! Runs the real manager modules, wired as in the daemon, on a simulated disk and network.
 
-use super::{disk::Disk, volumes::SimulatedVolumes, webhook::Webhook};
+use super::{agent::PersistedState, disk::Disk, volumes::SimulatedVolumes, webhook::Webhook};
 use crate::{
     bug::{self, Bug},
     net::{Connector, Delivery, Net},
@@ -67,6 +67,8 @@ pub(crate) struct ManagerSetup {
     pub(crate) bug: Option<Bug>,
     /// The addresses of the managers to join through.
     pub(crate) join: Vec<String>,
+    /// Has the managers that the agent learns later. Replaces the daemon's `contacts`.
+    pub(crate) agent_state: Arc<Mutex<PersistedState>>,
     /// Set only for the manager that creates the cluster: the host index and role of every other
     /// node.
     pub(crate) initial_nodes: Option<Vec<(usize, Role)>>,
@@ -332,10 +334,17 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
             }
 
             targets.push(first);
-            let unknown = Vec::from_iter(
-                raft.other_member_addrs().into_iter().filter(|addr| !targets.contains(addr)),
-            );
-            targets.extend(unknown);
+
+            // All managers that were known at the start may be demoted before the join ends.
+            let known =
+                setup.agent_state.lock().expect("the lock is not poisoned").managers.clone();
+            let contacts = known.into_iter().map(|manager| manager.addr);
+            for addr in raft.other_member_addrs().into_iter().chain(contacts) {
+                if addr != request.addr && !targets.contains(&addr) {
+                    targets.push(addr);
+                }
+            }
+
             tokio::time::sleep(JOIN_RETRY).await;
         }
     }
