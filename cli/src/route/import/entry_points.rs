@@ -1,6 +1,10 @@
 //! Maps Traefik's entry points to the two ports of the proxy.
 
-use super::{container::is_any_address, exposure::REDIRECT_REMEDY, sources::TraefikConfig};
+use super::{
+    container::is_any_address,
+    exposure::{HttpsRouters, REDIRECT_REMEDY},
+    sources::TraefikConfig,
+};
 use crate::{error::CliResult, swarm_cmd::parse_subnet};
 use std::collections::BTreeSet;
 use swarm_routing::{RouteKind, find_entry_point};
@@ -34,9 +38,14 @@ pub(super) fn import_entry_points(config: &mut TraefikConfig, proxy: &mut ProxyS
                 .into());
         }
         _ if has_tls => DefaultEntryPoints::Both,
-        // Traefik serves no HTTPS for a router without `tls` then.
-        _ => DefaultEntryPoints::Http,
+        _ => settings.default.unwrap_or(DefaultEntryPoints::Http),
     });
+
+    config.https_routers = match (https, has_tls) {
+        (None, _) => HttpsRouters::None,
+        (Some(_), false) => HttpsRouters::WithTls,
+        (Some(_), true) => HttpsRouters::All,
+    };
 
     for (kind, chosen, entry_point) in [
         (RouteKind::Http, http, &mut settings.http),

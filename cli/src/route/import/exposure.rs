@@ -18,6 +18,18 @@ const ALLOW_LIST_KINDS: [&str; 2] = ["ipallowlist", "ipwhitelist"];
 
 pub(super) const REDIRECT_REMEDY: &str = "run `swarm update --proxy-redirect permanent` first";
 
+/// The routers for which Traefik's entry points accept HTTPS.
+#[derive(Clone, Copy, Default)]
+pub(super) enum HttpsRouters {
+    /// The entry point has TLS, or the input has no entry points.
+    #[default]
+    All,
+    /// Only those with a label `tls`.
+    WithTls,
+    /// No entry point serves HTTPS.
+    None,
+}
+
 /// A service that the proxy serves by Traefik's labels.
 struct RoutedService<'a> {
     spec: &'a ServiceSpec,
@@ -77,6 +89,7 @@ pub(super) fn list_exposures(
     exposures.extend(services.iter().filter_map(|service| describe_hidden(config, service)));
     exposures.extend(describe_allow_lists(stored, imported, &services));
     exposures.extend(describe_unguarded_port(imported));
+    exposures.extend(list_new_https(config.https_routers, imported, &services));
     exposures
 }
 
@@ -99,11 +112,7 @@ fn list_lost_routers(
         let middlewares = router.take_list("middlewares");
 
         // On HTTPS, `redirectScheme` passes the request on to the router's own service.
-        let entry_points = router.take_list("entrypoints");
-        let is_http = |name: &String| {
-            find_entry_point(name, imported.entry_points()) == Some(RouteKind::Http)
-        };
-        let is_only_on_http = !entry_points.is_empty() && entry_points.iter().all(is_http);
+        let is_only_on_http = names_only_http(&router, imported);
 
         // Without the redirect, an open router for HTTP would bypass the guards of HTTPS.
         let only_redirects = is_only_on_http
@@ -125,6 +134,54 @@ fn list_lost_routers(
             exposures.push(format!(
                 "the requests of the router {name}@{provider} may reach {successors} instead; \
                  {remedy}"
+            ));
+        }
+    }
+
+    exposures
+}
+
+fn names_only_http(router: &Options, imported: &ProxySpec) -> bool {
+    let names = router.clone().take_list("entrypoints");
+    let is_http =
+        |name: &String| find_entry_point(name, imported.entry_points()) == Some(RouteKind::Http);
+
+    !names.is_empty() && names.iter().all(is_http)
+}
+
+/// Lists the routers that only the proxy would serve over HTTPS, if another router has middlewares
+/// for their host. That one may stay on HTTP.
+fn list_new_https(
+    https_routers: HttpsRouters,
+    imported: &ProxySpec,
+    services: &[RoutedService<'_>],
+) -> Vec<String> {
+    let mut routers = Vec::new();
+    for service in services {
+        routers.extend(service.options.clone().take_children("http.routers"));
+    }
+
+    let mut exposures = Vec::new();
+    for (name, router) in &routers {
+        let has_https = match https_routers {
+            HttpsRouters::All => true,
+            HttpsRouters::WithTls => router.is_on("tls"),
+            HttpsRouters::None => false,
+        };
+        if has_https || names_only_http(router, imported) {
+            continue;
+        }
+
+        let guarded = routers.iter().find(|(other_name, other)| {
+            other_name != name
+                && other.is_on("middlewares")
+                && may_share_host(router.get("rule"), other.get("rule"))
+        });
+        if let Some((guarded, _)) = guarded {
+            exposures.push(format!(
+                "the router {name} would also serve HTTPS, perhaps without the middlewares of \
+                 {guarded}; give both the same entry points and add --force, or limit {name} to \
+                 that for HTTP"
             ));
         }
     }

@@ -4,6 +4,7 @@
 
 use super::{
     container::{FileSource, TraefikContainer, list_folder},
+    exposure::HttpsRouters,
     file_kind::{
         DYNAMIC_SECTIONS, FileKind, has_traefik_heading, is_broken_traefik_stack, is_stack_file,
         is_unrelated_stack, list_services, list_traefik_services,
@@ -40,6 +41,7 @@ pub(super) struct TraefikConfig {
     pub(super) paths: Vec<PathBuf>,
     /// The parts that the import leaves out, each with the reason.
     pub(super) omissions: Vec<String>,
+    pub(super) https_routers: HttpsRouters,
     /// What Traefik refuses and the proxy may serve, each with the remedy.
     pub(super) exposures: Vec<String>,
     /// The files that are not Traefik's, each with the reason.

@@ -244,15 +244,28 @@ fn a_port_that_is_private_or_lacks_the_guard_of_the_other_is_an_exposure() {
 }
 
 #[test]
-fn no_router_gains_https_that_traefik_has_not_given_it() {
-    let flags = ["--entrypoints.web.address=:80".to_owned()];
-    let mut config = TraefikConfig::load(&flags, None).map_err(|error| error.to_string()).unwrap();
-    let mut stored = ProxySpec::default();
-    stored.inherit(None);
+fn a_router_that_gains_https_beside_a_guarded_one_is_an_exposure() {
+    let guarded = [
+        ("traefik.http.routers.admin.rule", "Host(`a.test`) && PathPrefix(`/admin`)"),
+        ("traefik.http.routers.admin.entrypoints", "web"),
+        ("traefik.http.routers.admin.middlewares", "auth"),
+    ];
 
-    let proxy = build_request(&mut config, &stored, &[], &[]).unwrap().proxy.unwrap();
+    for (https, own_label, is_exposure) in [
+        ("", ("tls", "true"), true),
+        ("websecure: {address: ':443'}", ("entrypoints", "web,websecure"), true),
+        ("websecure: {address: ':443'}", ("tls", "true"), false),
+        ("websecure: {address: ':443', http: {tls: {}}}", ("priority", "1"), false),
+        ("", ("entrypoints", "web"), false),
+    ] {
+        let file = format!("entryPoints: {{web: {{address: ':80'}}, {https}}}");
+        let key = format!("traefik.http.routers.www.{}", own_label.0);
+        let labels = [&guarded[..], &[(key.as_str(), own_label.1)]].concat();
 
-    assert_eq!(proxy.entry_points().default, Some(swarm_types::DefaultEntryPoints::Http));
+        let exposures = find_exposures(&file, &labels);
+
+        assert_eq!(exposures.contains("www would also serve"), is_exposure, "{file}, {key}");
+    }
 }
 
 #[test]
