@@ -161,6 +161,7 @@ impl World {
         let addresses = Addresses::default();
         let is_believed = bug == Some(Bug::BelievedCertificate);
         let intruder = Intruder { net: net.clone(), is_believed };
+
         let mut hosts: Vec<_> = (0..NODES)
             .map(|host_index| Host::new(host_index, bug, &mut rng, &net, &oracle, &addresses, dir))
             .collect();
@@ -172,6 +173,7 @@ impl World {
         hosts.iter_mut().for_each(|host| host.manager_setup.volumes = Arc::clone(&volumes));
         let webhook = hosts[0].manager_setup.webhook.clone();
         hosts.iter_mut().for_each(|host| host.manager_setup.webhook = webhook.clone());
+
         let role =
             |host_index| if host_index < initial_managers { Role::Manager } else { Role::Worker };
         hosts[..initial_managers]
@@ -180,8 +182,10 @@ impl World {
         hosts[0].manager_setup.initial_nodes = Some(
             (1..NODES).chain([intruder::HOST_INDEX]).map(|index| (index, role(index))).collect(),
         );
+
         let has_gpus = seed % GPUS_EVERY == 100;
         hosts[0].manager_setup.host_access = has_gpus.then_some(true);
+
         let (heal, all_active, role_changes, update) = Default::default();
         Self {
             hosts,
@@ -414,6 +418,7 @@ impl World {
         if managers.is_empty() {
             return;
         }
+
         for host_index in 0..NODES {
             let host = &self.hosts[host_index];
             let running =
@@ -428,6 +433,7 @@ impl World {
                 .managers
                 .iter()
                 .any(|m| managers.contains(m));
+
             if host.agent.is_up() && !has_session && !knows_one {
                 self.record_event(format!(
                     "agent {host_index} knows no current manager and gets their addresses"
