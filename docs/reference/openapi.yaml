@@ -301,7 +301,7 @@ paths:
           description: Success.
         default:
           $ref: '#/components/responses/Error'
-      summary: Let the backups from before a loss of data or a shorter retention expire, and forget those that the target has lost
+      summary: Let the backups from before a loss of data or a shorter retention expire
       x-right: deploy
       x-served-by: manager
   /swarm/backups/disable:
@@ -342,6 +342,31 @@ paths:
         default:
           $ref: '#/components/responses/Error'
       summary: Enable the backups, or change their settings
+      x-right: cluster
+      x-served-by: manager
+  /swarm/backups/forget:
+    post:
+      description: Serves `swarm backup forget`.
+      operationId: forgetBackups
+      parameters:
+      - description: Gives up all snapshots of retired data whose verification has failed.
+        in: query
+        name: all
+        required: false
+        schema:
+          type: boolean
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/BackupSelection'
+        required: true
+      responses:
+        '200':
+          description: Success.
+        default:
+          $ref: '#/components/responses/Error'
+      summary: Give up the snapshots that are missing in the target
       x-right: cluster
       x-served-by: manager
   /swarm/backups/run:

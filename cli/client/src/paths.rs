@@ -2,7 +2,7 @@
 
 use swarm_engine_api::percent_encode;
 
-/// `POST`: Let the backups from before a loss of data or a shorter retention expire, and forget those that the target has lost.
+/// `POST`: Let the backups from before a loss of data or a shorter retention expire.
 pub const ACCEPT_BACKUP_LOSS: &str = "/swarm/backups/accept";
 /// `POST`: Add a channel of alerts under this name.
 pub fn add_alert_channel(id: &str) -> String {
@@ -68,6 +68,8 @@ pub fn export_volume(id: &str) -> String {
 }
 /// `POST`: Exchange a code or the token of a job for a credential.
 pub const FINISH_SSO_LOGIN: &str = "/swarm/sso/login";
+/// `POST`: Give up the snapshots that are missing in the target.
+pub const FORGET_BACKUPS: &str = "/swarm/backups/forget";
 /// `POST`: Give up the data of a volume on one node.
 pub fn forget_volume(id: &str) -> String {
     format!("/swarm/volumes/{}/forget", percent_encode(id))

@@ -10,6 +10,7 @@ mod destination;
 #[cfg_attr(not(feature = "age"), path = "without_age.rs")]
 mod encryption;
 mod file;
+mod forget;
 mod inspect;
 mod key_file;
 mod keys;
@@ -48,7 +49,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(clap::Subcommand, Debug)]
 enum BackupCommand {
-    /// Accept that data has shrunk, a retention is shorter or snapshots are lost, and give up those backups
+    /// Accept that data has shrunk or a retention is shorter, and let the earlier backups expire
     #[command(override_usage = "NAME [NAME...]")]
     Accept(PositionalArgs),
     /// Stop the backups; the existing ones stay
@@ -57,6 +58,9 @@ enum BackupCommand {
     /// Back up the state, the volumes and the local images on a schedule
     #[command(override_usage = "[OPTIONS] s3://BUCKET[/PREFIX]|file:///DIRECTORY", after_help = ENABLE_EXAMPLES)]
     Enable(settings::EnableArgs),
+    /// Give up the snapshots that are missing in the target
+    #[command(override_usage = "[OPTIONS] NAME [NAME...]")]
+    Forget(forget::ForgetArgs),
     /// Verify a backup file and display its contents
     #[command(override_usage = "[OPTIONS] FILE")]
     Inspect(inspect::InspectArgs),
@@ -93,6 +97,7 @@ pub(crate) async fn run(args: &BackupArgs, invocation: &Invocation, cli: &Cli) -
             settings::disable(cli).await
         }
         Some(BackupCommand::Enable(args)) => settings::enable(args, invocation, cli).await,
+        Some(BackupCommand::Forget(args)) => forget::run(args, invocation, cli).await,
         Some(BackupCommand::Inspect(args)) => inspect::run(args, invocation),
         Some(BackupCommand::Ls(args)) => list::run(args, invocation, cli).await,
         Some(BackupCommand::Run(args)) => runs::start(paths::START_BACKUP, args, cli).await,

@@ -151,11 +151,15 @@ declare_endpoints! {
     /// Start to read backups back from the target.
     endpoint("POST", "/swarm/backups/verify", "backup.verify", Scale, Write(|c, r| backups::verify(c, r).boxed()))
         => verify_backups(BackupSelection) -> 200 StartedBackupRun;
-    /// Let the backups from before a loss of data or a shorter retention expire, and forget
-    /// those that the target has lost. Serves `swarm backup accept`. A client that is no admin of
-    /// the cluster needs the grant `--field BackupRetention`.
+    /// Let the backups from before a loss of data or a shorter retention expire. Serves
+    /// `swarm backup accept`. A client that is no admin of the cluster needs the grant
+    /// `--field BackupRetention`.
     endpoint("POST", "/swarm/backups/accept", "backup.accept", Deploy, Write(|c, r| backups::accept(c, r).boxed()))
         => accept_backup_loss(BackupSelection) -> 200;
+    /// Give up the snapshots that are missing in the target. Serves `swarm backup forget`.
+    /// - `all` (boolean): Gives up all snapshots of retired data whose verification has failed.
+    endpoint("POST", "/swarm/backups/forget", "backup.forget", Cluster, Write(|c, r| backups::forget(c, r).boxed()))
+        => forget_backups(BackupSelection) -> 200;
     /// List the active backups and verifications with their progress.
     /// - `id`: Selects this run instead, also if it is one of the last that have ended.
     endpoint("GET", "/swarm/backup-runs", "backup.runs", Right::Read, LeaderRead(backups::list_runs))

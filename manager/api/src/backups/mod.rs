@@ -17,7 +17,7 @@ use swarm_admission::{
 };
 use swarm_health::{describe_backup_run, list_backups, shows_backup_source};
 use swarm_planner::{
-    backups::{accept_shrinkage, forget_damaged_sources, may_shorten_retention, request_run},
+    backups::{ForgetScope, accept_shrinkage, forget_backups, may_shorten_retention, request_run},
     volumes::has_backup_name,
 };
 use swarm_state::{
@@ -117,18 +117,37 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
         }
 
         let selects = |source: &BackupSource| is_selected(view, &selection, source);
-        let mut changes = accept_shrinkage(&view.state, &selects);
-        if view.principal.is_cluster_admin() {
-            let forgotten = forget_damaged_sources(&view.state, &selects);
-            changes.retain(|change| forgotten.iter().all(|other| other.key() != change.key()));
-            changes.extend(forgotten);
-        } else {
+        if !view.principal.is_cluster_admin() {
             let mut selected = view.state.backups().sources().filter(|source| selects(source));
             selected.try_for_each(|source| require_retention_grant(view, source))?;
         }
 
+        let changes = accept_shrinkage(&view.state, &selects);
         let changed = Vec::from_iter(changes.iter().map(Change::key));
         let is_affected = |id| is_accepted(view, &changed, id);
+        plan_selection(view, request, &selection, changes, is_affected, ())
+    };
+
+    commit(&context.committer, request, plan_write).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult {
+    let scope = match request.query.flag("all")? {
+        Some(true) => ForgetScope::RetiredSource,
+        Some(false) | None => ForgetScope::MissingSnapshots,
+    };
+
+    let plan_write = |view: &View| {
+        let selection: BackupSelection = request.json()?;
+        if selection.names.is_empty() {
+            return Err(ApiError::bad_request("name the data whose backups you give up"));
+        }
+
+        let selects = |source: &BackupSource| is_selected(view, &selection, source);
+        let changes = forget_backups(&view.state, scope, &selects);
+        let is_affected =
+            |id| view.state.backups().source(id).is_some_and(|source| scope.applies_to(source));
         plan_selection(view, request, &selection, changes, is_affected, ())
     };
 

@@ -210,7 +210,7 @@ pub struct BackupSnapshot {
 pub enum SnapshotLoss {
     /// The record stays until the snapshot returns or expires.
     Reported,
-    /// `swarm backup accept` has given it up. Only the next listing drops the record, because the
+    /// `swarm backup forget` has given it up. Only the next listing drops the record, because the
     /// operator may have put the snapshot back since the last one.
     Accepted,
 }

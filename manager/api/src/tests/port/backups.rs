@@ -110,6 +110,9 @@ async fn a_mistake_stores_nothing_and_drops_no_record() {
         ("run", json!({"Names": ["shop_data", "shop_date"]})),
         ("verify", json!({"Names": ["blog_data"]})),
         ("accept", json!({})),
+        ("forget", json!({})),
+        ("forget", json!({"Names": ["shop_data"]})),
+        ("forget?all=true", json!({"Names": ["shop_data"]})),
     ] {
         assert_eq!(
             world.post(&format!("/swarm/backups/{path}"), &body).await.0,
@@ -266,7 +269,28 @@ async fn a_deployer_accepts_a_loss_only_with_a_grant_and_never_drops_a_record() 
     assert_eq!(dialer.call(&dana, "POST /swarm/backups/accept", selection.clone()).await.0, 200);
     assert_eq!(count_sources(), 1);
 
-    assert_eq!(world.post("/swarm/backups/accept", &selection).await.0, 200);
+    let refusal = dialer.call(&dana, "POST /swarm/backups/forget?all=true", selection).await;
+    assert_eq!((refusal.0.as_u16(), count_sources()), (403, 1));
+}
+
+#[tokio::test]
+async fn after_an_outage_of_the_target_only_a_request_for_all_drops_a_retired_source() {
+    let world = with_sources().await;
+    edit_source(&world, |source| {
+        source.snapshots = vec![BackupSnapshot::default()];
+        source.is_retired = true;
+        source.last_verification = failed("the target responds with status 403");
+    })
+    .await;
+    let selection = json!({"Names": ["shop_data"]});
+    let count_sources = || world.store.state().backups().sources_of("shop_data").count();
+
+    for path in ["/swarm/backups/accept", "/swarm/backups/forget"] {
+        let (status, _) = world.post(path, &selection).await;
+        assert_eq!((status.as_u16(), count_sources()), (400, 1), "{path}");
+    }
+
+    assert_eq!(world.post("/swarm/backups/forget?all=true", &selection).await.0, 200);
     assert_eq!(count_sources(), 0);
 }
 

@@ -42,6 +42,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/backups/run operator 400 400
     POST /swarm/backups/verify operator 400 400
     POST /swarm/backups/accept deployer 400 400
+    POST /swarm/backups/forget root 400 403
     GET /swarm/backup-runs viewer 200 200
     GET /swarm/audit admin 200 200
     POST /swarm/audit/records none 403 403

@@ -50,13 +50,13 @@ pub(crate) fn find_faults(
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
         let advice = if source.has_lost_snapshot() {
             format!(
-                "Put the deleted files back, or give them up with `swarm backup accept {name}`. \
+                "Put the deleted files back, or give them up with `swarm backup forget {name}`. \
                  Then run `swarm backup verify {name}`, after another backup if the newest is lost"
             )
         } else if source.is_retired {
             format!(
-                "Repair the target and run `swarm backup verify {name}`, or give up these backups \
-                 with `swarm backup accept {name}`"
+                "Repair the target and run `swarm backup verify {name}`, or give up all these \
+                 backups with `swarm backup forget --all {name}`"
             )
         } else {
             format!(

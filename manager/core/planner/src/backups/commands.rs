@@ -260,9 +260,6 @@ pub fn request_run(
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 ///
-/// For a source that has lost snapshots, it gives up only those, also if it is repeated. The
-/// operator has followed the advice for that problem, and may not know of another one.
-///
 /// For the state, it also accepts that a former owner of the target was seen.
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
@@ -271,13 +268,6 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
-        if source.has_lost_snapshot() {
-            for loss in source.snapshots.iter_mut().filter_map(|snapshot| snapshot.loss.as_mut()) {
-                *loss = SnapshotLoss::Accepted;
-            }
-            continue;
-        }
-
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = None);
 
         // Retired data has no labels that could give it new dates.
@@ -295,23 +285,53 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
     changes
 }
 
-/// Drops the records of the retired sources that have failed their verification, because no backup
-/// can repair them. [`accept_shrinkage`] first gives up only the lost snapshots, if there are any.
+/// What the operator gives up. The request names it, and the state never decides it: a verification
+/// also fails during an outage of the target, when every snapshot is intact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ForgetScope {
+    /// The snapshots that the last listing of the repository lacked.
+    MissingSnapshots,
+    /// All snapshots of a retired source that has failed its verification. No backup repairs it.
+    RetiredSource,
+}
+
+impl ForgetScope {
+    #[must_use]
+    pub fn applies_to(self, source: &BackupSource) -> bool {
+        match self {
+            Self::MissingSnapshots => source.has_lost_snapshot(),
+            Self::RetiredSource => {
+                let verification = source.last_verification.as_ref();
+                source.is_retired && verification.is_some_and(|attempt| attempt.failure.is_some())
+            }
+        }
+    }
+}
+
+/// Gives up records, and deletes no file.
 ///
-/// It ignores the minimum age, and takes the bytes out of the stack's share. So the client must be
-/// an admin of the cluster.
+/// It ignores the minimum age, and takes the bytes of a whole source out of its stack's share. So
+/// the client must be an admin of the cluster.
 #[must_use]
-pub fn forget_damaged_sources(
+pub fn forget_backups(
     state: &State,
+    scope: ForgetScope,
     selects: &dyn Fn(&BackupSource) -> bool,
 ) -> Vec<Change> {
-    let is_damaged = |source: &BackupSource| {
-        let verification = source.last_verification.as_ref();
-        verification.is_some_and(|attempt| attempt.failure.is_some()) && !source.has_lost_snapshot()
-    };
-
+    let is_forgotten = |source: &BackupSource| selects(source) && scope.applies_to(source);
     let mut sources = SourceDrafts::new(state);
-    sources.all.retain(|_, source| !(source.is_retired && is_damaged(source) && selects(source)));
+
+    match scope {
+        ForgetScope::MissingSnapshots => {
+            let chosen = sources.all.values_mut().filter(|source| is_forgotten(source));
+            let snapshots = chosen.flat_map(|source| &mut Arc::make_mut(source).snapshots);
+            for loss in snapshots.filter_map(|snapshot| snapshot.loss.as_mut()) {
+                *loss = SnapshotLoss::Accepted;
+            }
+        }
+        ForgetScope::RetiredSource => sources.all.retain(|_, source| !is_forgotten(source)),
+    }
+
     sources.changes()
 }
 

@@ -47,7 +47,7 @@ mod turns;
 
 pub use bounds::{ProgressWatch, WorkKind, WorkVerdict};
 pub use commands::{
-    BackupError, accept_shrinkage, check_backup_spec, disable, enable, forget_damaged_sources,
+    BackupError, ForgetScope, accept_shrinkage, check_backup_spec, disable, enable, forget_backups,
     plan_after_restore, request_run,
 };
 pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};

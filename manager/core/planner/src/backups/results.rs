@@ -235,12 +235,6 @@ fn record_verification(
     outcome: Result<&StepOutput, String>,
     now: Timestamp,
 ) -> Result<(), String> {
-    // The whole repository may be deleted now, and the marks would keep `swarm backup accept` from
-    // forgetting the source.
-    if source.is_retired && outcome.is_err() {
-        source.snapshots.iter_mut().for_each(|snapshot| snapshot.loss = None);
-    }
-
     let result = outcome.and_then(|output| mark_missing(source, &output.snapshots));
     source.next_part =
         if result.is_ok() { Some(part.unwrap_or(0) % VERIFICATION_PARTS + 1) } else { part };

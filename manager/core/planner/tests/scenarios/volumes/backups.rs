@@ -472,7 +472,7 @@ fn each_day_verifies_the_next_part_and_a_failed_part_is_repeated() {
 }
 
 #[test]
-fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_accepted() {
+fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_forgotten() {
     let mut leader = Leader::new(database(), "last=9");
     let error = |leader: &Leader| {
         let failure = leader.source("data").last_verification.clone()?.failure;
@@ -484,22 +484,22 @@ fn a_lost_snapshot_is_a_problem_until_it_returns_or_is_accepted() {
     leader.nights(2);
     assert!(error(&leader).unwrap().ends_with("is missing in the target"));
 
-    // The operator puts it back, and accepts before any listing has shown that.
+    // The operator puts it back, and forgets it before any listing has shown that.
     leader.stored().insert(0, lost.clone());
-    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+    forget_missing(&mut leader);
     leader.nights(1);
     assert_eq!(error(&leader), None);
     assert_eq!(leader.source("data").snapshots[0].id, lost.id);
 
     leader.stored().remove(0);
     leader.nights(1);
-    leader.world.commit(Actor::Operator, backups::accept_shrinkage(&leader.world.state, &|_| true));
+    forget_missing(&mut leader);
     assert_eq!(leader.nights(1), leader.source("data").snapshots.len());
     assert_eq!(error(&leader), None);
 }
 
 #[test]
-fn accepting_a_lost_snapshot_gives_up_no_other() {
+fn forgetting_a_lost_snapshot_gives_up_no_other() {
     let mut leader = Leader::new(database(), "last=9");
     leader.nights(2);
     leader.stored().remove(0);
@@ -511,14 +511,17 @@ fn accepting_a_lost_snapshot_gives_up_no_other() {
     let change = swarm_state::Change::update(swarm_state::Object::BackupSource(Arc::new(source)));
     leader.world.commit(Actor::Operator, vec![change]);
 
-    let accepted = backups::accept_shrinkage(&leader.world.state, &|_| true);
-    assert!(backups::forget_damaged_sources(&leader.world.state, &|_| true).is_empty());
-    leader.world.commit(Actor::Operator, accepted);
-
     // The operator repeats the command, because the error stays until the next verification.
-    assert!(backups::forget_damaged_sources(&leader.world.state, &|_| true).is_empty());
-    assert!(backups::accept_shrinkage(&leader.world.state, &|_| true).is_empty());
+    forget_missing(&mut leader);
+    forget_missing(&mut leader);
+
     assert!(leader.source("data").snapshots[1].held_below_bytes.is_some());
+}
+
+fn forget_missing(leader: &mut Leader) {
+    let scope = backups::ForgetScope::MissingSnapshots;
+    let changes = backups::forget_backups(&leader.world.state, scope, &|_| true);
+    leader.world.commit(Actor::Operator, changes);
 }
 
 #[test]
