@@ -114,6 +114,19 @@ fn the_verification_of_the_state_reads_the_epochs_as_a_restore_does() {
 }
 
 #[test]
+fn a_stray_key_file_fails_the_verification_until_it_is_deleted() {
+    let fixture = Fixture::new();
+    fixture.save_file(b"data");
+    let stray = fixture.path(&format!("target/volumes/db/keys/{}", "f".repeat(64)));
+
+    fs::write(&stray, "other").unwrap();
+    assert_fails(fixture.run(Operation::Verify(None)), "is no valid key file");
+
+    fs::remove_file(stray).unwrap();
+    fixture.run(Operation::Verify(None)).unwrap();
+}
+
+#[test]
 fn a_read_error_leaves_no_snapshot() {
     let fixture = Fixture::new();
     let unreadable = fs::File::open(fixture.path("volume")).unwrap();
