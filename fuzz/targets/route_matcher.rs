@@ -5,7 +5,9 @@
 #![cfg_attr(not(test), no_main)]
 
 use std::sync::Arc;
-use swarm_routing::{RequestHead, RouteTable, WorkMeter, compile, normalize_host, normalize_path};
+use swarm_routing::{
+    Reading, RequestHead, RouteTable, WorkMeter, compile, normalize_host, normalize_path,
+};
 use swarm_types::{NetworkAttachmentConfig, ProxySpec, ServiceId, ServiceSpec};
 
 const GUARDED_LABELS: [(&str, &str); 5] = [
@@ -41,12 +43,13 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
 
     let table = build_table(lines);
     let chosen = table.find(&request);
-    if !path.contains(['%', ';', '\\']) {
+    if !path.contains(['%', ';', '\\']) && !request.query().contains(';') {
+        let literal = Reading { path: &path, query: request.query() };
         assert_eq!(
             chosen,
             table
                 .iter()
-                .find(|(route, _)| route.rule.matches(&request, &path))
+                .find(|(route, _)| route.rule.matches(&request, literal))
                 .map(|(_, name)| name)
         );
     }

@@ -64,7 +64,7 @@ pub use normalize::{normalize_host, normalize_path, parse_host};
 pub use pattern::{InvalidPattern, Pattern};
 pub use route::{Backend, ManagerPorts, Route, RouteKind, StickyCookie, TaskTls, UpstreamProtocol};
 pub use route_spec::{InvalidRoute, RouteSpec};
-pub use rule::{RequestHead, Rule, TextMatcher};
+pub use rule::{Reading, RequestHead, Rule, TextMatcher};
 pub use rule_parser::may_share_host;
 pub use table::RouteTable;
 pub use table_budget::{

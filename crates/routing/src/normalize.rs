@@ -110,6 +110,11 @@ pub(crate) fn alternative_paths(path: &str, meter: &WorkMeter) -> Vec<String> {
     paths.split_off(1)
 }
 
+/// Returns the other query that an application may read. Some take `;` for `&`, as Traefik does.
+pub(crate) fn alternative_query(query: &str) -> Option<String> {
+    if query.contains(';') { Some(query.replace(';', "&")) } else { None }
+}
+
 /// Returns the paths that an application may read in a path that is not normalized.
 ///
 /// Returns `None` if there are too many, or if one has a dot segment, which applications resolve in

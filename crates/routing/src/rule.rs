@@ -18,6 +18,21 @@ pub struct RequestHead<'a> {
     pub meter: &'a WorkMeter,
 }
 
+/// The path and the query that an application may read in a request.
+#[derive(Debug, Clone, Copy)]
+pub struct Reading<'a> {
+    pub path: &'a str,
+    pub query: &'a str,
+}
+
+impl RequestHead<'_> {
+    /// Returns the query without its `?`, or an empty text.
+    #[must_use]
+    pub fn query(&self) -> &str {
+        self.parts.uri.query().unwrap_or_default()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Rule {
     /// A normalized host. A leading `*` stands for one DNS label.
@@ -55,9 +70,10 @@ impl TextMatcher {
 }
 
 impl Rule {
-    /// `path` stands in for the path of the request.
+    /// `reading` stands in for the path and the query of the request.
     #[must_use]
-    pub fn matches(&self, request: &RequestHead<'_>, path: &str) -> bool {
+    pub fn matches(&self, request: &RequestHead<'_>, reading: Reading<'_>) -> bool {
+        let Reading { path, query } = reading;
         let meter = request.meter;
         let compared_bytes = request.host.len() + path.len();
         if !meter.charge(1 + compared_bytes / (4 * COMPARED_BYTES_PER_STEP)) {
@@ -92,8 +108,8 @@ impl Rule {
                 let decode = |text: &str| {
                     percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
                 };
-                let pairs = request.parts.uri.query().unwrap_or_default().split('&');
-                pairs
+                query
+                    .split('&')
                     .take_while(|pair| meter.charge(8 + pair.len() / 2))
                     .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
                     .any(|(key, value)| {
@@ -101,9 +117,9 @@ impl Rule {
                     })
             }
             Self::ClientIp(range) => range.contains(&request.client.to_canonical()),
-            Self::Not(rule) => !rule.matches(request, path),
-            Self::All(rules) => rules.iter().all(|rule| rule.matches(request, path)),
-            Self::Any(rules) => rules.iter().any(|rule| rule.matches(request, path)),
+            Self::Not(rule) => !rule.matches(request, reading),
+            Self::All(rules) => rules.iter().all(|rule| rule.matches(request, reading)),
+            Self::Any(rules) => rules.iter().any(|rule| rule.matches(request, reading)),
         }
     }
 

@@ -1,11 +1,13 @@
 //! Finds the route of a request.
 
 use crate::{
-    normalize::{alternative_paths, comparable_path, list_raw_readings, resolve_segments},
+    normalize::{
+        alternative_paths, alternative_query, comparable_path, list_raw_readings, resolve_segments,
+    },
     route::Route,
-    rule::{RequestHead, Rule, parent_domain},
+    rule::{Reading, RequestHead, Rule, parent_domain},
 };
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, iter, sync::Arc};
 
 /// Routes with a value for each. A lookup tries only the routes for the request's host and those
 /// for all hosts.
@@ -51,10 +53,10 @@ impl<T> RouteTable<T> {
 
     /// Returns the value of the first route that matches.
     ///
-    /// An application may read a path with `%2F`, `;` or `\` as another path. If that path has a
-    /// guarded or closed route, the request takes that route. If the readings have different
-    /// guards, or if `..` or `//` leads a reading out of all routes, the request has no route.
-    /// Neither has a request that exhausts its meter.
+    /// An application may read a path with `%2F`, `;` or `\` as another path, and a query with `;`
+    /// as another query. If such a reading has a guarded or closed route, the request takes that
+    /// route. If the readings have different guards, or if `..` or `//` leads a reading out of all
+    /// routes, the request has no route. Neither has a request that exhausts its meter.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
         let value = self.compare_readings(request);
@@ -72,11 +74,12 @@ impl<T> RouteTable<T> {
     fn compare_readings(&self, request: &RequestHead<'_>) -> Option<&T> {
         let path = request.parts.uri.path();
         let candidates = self.list_candidates(request);
-        let find_entry = |path: &str| {
-            self.find_position(candidates, request, path).map(|position| &self.entries[position])
+        let find_entry = |reading: Reading<'_>| {
+            self.find_position(candidates, request, reading).map(|position| &self.entries[position])
         };
 
-        let mut chosen = find_entry(&comparable_path(path))?;
+        let literal = Reading { path: &comparable_path(path), query: request.query() };
+        let mut chosen = find_entry(literal)?;
         // The only route of the host takes every path, so all readings lead to it.
         if matches!(chosen.0.rule, Rule::Host(_))
             && candidates.iter().map(|positions| positions.len()).sum::<usize>() == 1
@@ -84,12 +87,14 @@ impl<T> RouteTable<T> {
             return Some(&chosen.1);
         }
 
-        for reading in alternative_paths(path, request.meter) {
-            let Some(other) = find_entry(&reading) else { continue };
+        let other_paths = alternative_paths(path, request.meter);
+        let other_query = alternative_query(literal.query);
+        for reading in combine_readings(literal, &other_paths, other_query.as_deref()) {
+            let Some(other) = find_entry(reading) else { continue };
 
             // `..` or `//` leads this reading out of all routes.
-            let resolved = resolve_segments(&reading);
-            if resolved != reading && find_entry(&resolved).is_none() {
+            let resolved = Reading { path: &resolve_segments(reading.path), ..reading };
+            if resolved.path != reading.path && find_entry(resolved).is_none() {
                 return None;
             }
 
@@ -119,22 +124,23 @@ impl<T> RouteTable<T> {
     pub fn is_unambiguous(&self, request: &RequestHead<'_>, raw_path: &str) -> bool {
         let path = request.parts.uri.path();
         let candidates = self.list_candidates(request);
-        let Some(chosen) = self.find_position(candidates, request, &comparable_path(path)) else {
-            return false;
-        };
+        let literal = Reading { path: &comparable_path(path), query: request.query() };
+        let Some(chosen) = self.find_position(candidates, request, literal) else { return false };
 
+        // Under the other query, a route after the chosen one may take the request.
+        let other_query = alternative_query(literal.query);
+        let is_reachable = |position: usize| position <= chosen || other_query.is_some();
         let depends_on_path = candidates
             .into_iter()
             .flatten()
-            .any(|&position| position <= chosen && self.entries[position].0.rule.reads_path());
+            .any(|&position| is_reachable(position) && self.entries[position].0.rule.reads_path());
         if !depends_on_path {
             return true;
         }
 
-        let Some(readings) = list_raw_readings(raw_path, request.meter) else { return false };
-        readings
-            .iter()
-            .chain(&alternative_paths(path, request.meter))
+        let Some(mut paths) = list_raw_readings(raw_path, request.meter) else { return false };
+        paths.extend(alternative_paths(path, request.meter));
+        combine_readings(literal, &paths, other_query.as_deref())
             .all(|reading| self.find_position(candidates, request, reading) == Some(chosen))
     }
 
@@ -152,18 +158,30 @@ impl<T> RouteTable<T> {
         &self,
         candidates: [&[usize]; 3],
         request: &RequestHead<'_>,
-        path: &str,
+        reading: Reading<'_>,
     ) -> Option<usize> {
         let mut best = None;
         for positions in candidates {
             let mut preceding = positions.iter().copied().take_while(|&at| {
                 best.is_none_or(|best| at < best) && !request.meter.is_exhausted()
             });
-            best = preceding.find(|&at| self.entries[at].0.rule.matches(request, path)).or(best);
+            best = preceding.find(|&at| self.entries[at].0.rule.matches(request, reading)).or(best);
         }
 
         if request.meter.is_exhausted() { None } else { best }
     }
+}
+
+/// Pairs each path with each query, except for the pair of `literal` itself.
+fn combine_readings<'a>(
+    literal: Reading<'a>,
+    other_paths: &'a [String],
+    other_query: Option<&'a str>,
+) -> impl Iterator<Item = Reading<'a>> {
+    let paths = iter::once(literal.path).chain(other_paths.iter().map(String::as_str));
+    let queries = iter::once(literal.query).chain(other_query);
+
+    queries.flat_map(move |query| paths.clone().map(move |path| Reading { path, query })).skip(1)
 }
 
 impl HostIndex {

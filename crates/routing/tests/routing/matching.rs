@@ -66,6 +66,24 @@ fn each_spelling_of_a_guarded_path_meets_the_guard() {
 }
 
 #[test]
+fn a_guard_of_a_parameter_holds_for_both_separators_of_a_query() {
+    let guard = "r.edit.middlewares=lan; m.lan.ipallowlist.sourcerange=::1";
+    let cluster = Cluster::new(&[
+        routed("open", "Host(`a.test`)", ""),
+        routed("edit", "Host(`a.test`) && PathPrefix(`/wiki/`) && Query(`do`, `edit`)", guard),
+    ]);
+
+    for (target, expected) in [
+        ("/wiki/?page=1&do=edit", "edit"),
+        ("/wiki/?page=1;do=edit", "edit"),
+        ("/wiki%2F?page=1;do=edit", "edit"),
+        ("/wiki/?page=1;do=show", "open"),
+    ] {
+        assert_eq!(cluster.outcome(&format!("a.test{target}")), expected, "{target}");
+    }
+}
+
+#[test]
 fn no_dot_segment_leads_out_of_the_routed_paths() {
     let cluster = Cluster::new(&[service("app", "swarm.route=a.test/one")]);
     for (path, expected) in
@@ -155,7 +173,8 @@ proptest! {
         for url in urls {
             let scanned = with_request(&url, |request| {
                 let mut routes = cluster.table.iter().map(|(_, route)| route);
-                routes.find(|route| route.is_tls() == request.is_tls && route.rule.matches(request, request.parts.uri.path()))
+                let literal = swarm_routing::Reading { path: request.parts.uri.path(), query: request.query() };
+                routes.find(|route| route.is_tls() == request.is_tls && route.rule.matches(request, literal))
             });
             prop_assert_eq!(cluster.route(&url), scanned);
         }
