@@ -3,8 +3,10 @@
 use super::{World, message, node, spec, with};
 use http::StatusCode;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use swarm_pki::ServerCertificate;
-use swarm_types::{DefaultEntryPoints, Payload, Release};
+use swarm_state::Object;
+use swarm_types::{DefaultEntryPoints, NodeState, Payload, Release};
 
 async fn world_with_ingress() -> World {
     let world = World::new();
@@ -70,6 +72,27 @@ async fn a_stored_conflict_blocks_no_scaling_and_a_new_one_is_rejected() {
     let (status, body) =
         world.post("/services/create", &routed("third", "SHOP.example.com:8080")).await;
     assert!(status == StatusCode::BAD_REQUEST && message(&body).contains("first"), "{body}");
+}
+
+#[tokio::test]
+async fn a_guard_gets_a_warning_while_a_node_of_the_proxy_is_down() {
+    let world = world_with_ingress().await;
+    update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await;
+    let mut down = node(2, "cut-off", swarm_types::Role::Worker);
+    down.api.status.state = NodeState::Down;
+    world.put(Object::Node(Arc::new(down))).await;
+    let labels = json!({
+        "swarm.route": "admin.example.com",
+        "swarm.route.middlewares": "lan",
+        "traefik.http.middlewares.lan.ipallowlist.sourcerange": "10.0.0.0/8",
+    });
+
+    let (_, open) = world.post("/services/create", &routed("shop", "shop.example.com")).await;
+    let (_, guarded) =
+        world.post("/services/create", &with(spec("admin"), "/Labels", labels)).await;
+
+    assert!(!open.to_string().contains("is down"), "{open}");
+    assert!(guarded["Warnings"].to_string().contains("serves the former routes"), "{guarded}");
 }
 
 #[tokio::test]
