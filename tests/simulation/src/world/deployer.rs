@@ -92,7 +92,7 @@ pub(super) fn check_user_data(before: &State, state: &State) -> Result<(), Strin
 
     let count = count_replicas(state);
     let free_canaries = count_free_canaries(state);
-    let has_grown = count > count_replicas(before);
+    let has_grown = count > count_replicas(before) + count_promoted_canaries(before);
     if policy.restricted && has_grown && count > REPLICAS_QUOTA + free_canaries {
         return Err(format!(
             "stack {STACK} has {count} replicas, of which {free_canaries} are free canaries"
@@ -109,6 +109,14 @@ fn count_free_canaries(state: &State) -> u64 {
     });
 
     u64::from(has_canary && is_scaled_up)
+}
+
+/// A canary counts for the quota until its task ends, so the next one takes its place.
+fn count_promoted_canaries(state: &State) -> u64 {
+    let Some(web) = state.service_named(WEB).filter(|web| web.canary.is_none()) else { return 0 };
+
+    let mut tasks = state.tasks_of_service(web.id);
+    u64::from(tasks.any(|task| task.is_canary() && task.desired_state.is_desired()))
 }
 
 /// The extra tasks of an update are free, except for those of a waiting canary.
