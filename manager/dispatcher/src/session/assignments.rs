@@ -343,11 +343,7 @@ impl SentAssignments {
             .values_mut()
             .filter(|task| task.primary.is_some_and(|primary| self.withheld.contains(&primary)))
         {
-            let unsent = if task.recorded_state == TaskState::Running {
-                TaskState::Running
-            } else {
-                task.desired_state
-            };
+            let unsent = postpone_stop(task.desired_state, task.recorded_state);
             task.desired_state = self.tasks.get(&task.id).map_or(unsent, |sent| sent.desired_state);
         }
 
@@ -426,7 +422,7 @@ fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask
         slot: task.slot,
         primary: task.primary(),
         desired_state: if is_stop_deferred(state, task) {
-            TaskState::Running
+            postpone_stop(task.desired_state, task.status.state)
         } else {
             task.desired_state
         },
@@ -503,9 +499,23 @@ fn assigned_hooks(
 /// A sidecar runs as long as its primary.
 fn is_stop_deferred(state: &State, task: &Task) -> bool {
     let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
-    task.status.state == TaskState::Running
-        && task.desired_state == TaskState::Shutdown
-        && primary.deferred_stop().is_some()
+    let may_run = task.status.state == TaskState::Running || task.primary().is_some();
+
+    may_run && task.desired_state == TaskState::Shutdown && primary.deferred_stop().is_some()
+}
+
+/// Returns the desired state that lets a task stay as it is.
+///
+/// A sidecar may have started while its agent had no session, so the recorded state does not tell
+/// whether it runs. `Ready` neither starts nor stops it, because an agent's goals only go forward.
+fn postpone_stop(desired: TaskState, recorded: TaskState) -> TaskState {
+    if desired.is_desired() || recorded.is_terminal() {
+        desired
+    } else if recorded == TaskState::Running {
+        TaskState::Running
+    } else {
+        TaskState::Ready
+    }
 }
 
 fn node_config(state: &State, node_id: NodeId) -> Option<NodeConfig> {

@@ -177,6 +177,31 @@ async fn an_updated_sidecar_stops_after_its_primary_has_left_the_load_balancer()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sidecar_that_has_not_reported_its_start_waits_for_the_drain_of_its_primary() {
+    let world = world().await;
+    two_tasks_on_a_network(&world).await;
+    let mut sidecar = task(3, node(1));
+    sidecar.primary = Some(Box::new(TaskId::from_random([1; 16])));
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(sidecar))]).await;
+    let seen_index = world.store.state().applied();
+
+    stop_tasks(&world, &[1, 3]).await;
+    let mut agent = Agent::connect(&world, node(1), node(1), seen_index).await;
+
+    let desired_states = |tasks: &[swarm_protocol::AssignedTask]| {
+        let of_sidecar = tasks.iter().find(|task| task.primary.is_some());
+        let of_primary = tasks.iter().find(|task| task.primary.is_none());
+        [of_primary, of_sidecar].map(|task| task.map(|task| task.desired_state))
+    };
+    let first = agent.receive_assignment().await;
+    assert_eq!(desired_states(&first.tasks), [Some(TaskState::Running), Some(TaskState::Ready)]);
+
+    agent.send(FromAgent::Applied { generation: first.generation }).await;
+    let stop = agent.receive_assignment().await;
+    assert_eq!(desired_states(&stop.tasks), [Some(TaskState::Shutdown); 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_drains_share_one_request() {
     let world = world().await;
     two_tasks_on_a_network(&world).await;
