@@ -34,11 +34,15 @@ const RUN_ENDERS_MAX: usize = 16;
 /// Replaces the stored run log, and returns once that is durable.
 pub type SaveRunLog = Box<dyn Fn(RunLog) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
 
+/// Returns the last index of the Raft log that is on the disk.
+pub type ReadDurableIndex = Box<dyn Fn() -> u64 + Send + Sync>;
+
 /// The disk of a starting manager.
 pub struct HistoryStorage {
     pub runs: RunLog,
     /// The last index in the Raft log or its snapshot, before this process has appended any.
     pub log_index: u64,
+    pub read_durable_index: ReadDurableIndex,
     pub save: SaveRunLog,
 }
 
@@ -55,6 +59,7 @@ pub(crate) struct History {
     store: Store,
     link: Arc<dyn LeaderLink>,
     raft_id: u64,
+    read_durable_index: ReadDurableIndex,
     save: SaveRunLog,
     /// Has only the ticks that are on the disk. Only [`Self::run`] changes it.
     runs: Mutex<RunLog>,
@@ -67,13 +72,14 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn new(store: Store, link: Arc<dyn LeaderLink>, storage: HistoryStorage) -> Self {
-        let HistoryStorage { mut runs, log_index, save } = storage;
+        let HistoryStorage { mut runs, log_index, read_durable_index, save } = storage;
         runs.begin_run(rand::random(), log_index);
 
         Self {
             store,
             link,
             raft_id: runs.raft_id,
+            read_durable_index,
             save,
             runs: Mutex::new(runs),
             must_end_run: AtomicBool::new(false),
@@ -207,7 +213,10 @@ impl History {
     /// The index is read under the lock, so that it precedes the start of the next run.
     fn own_mark(&self) -> Option<HistoryMark> {
         let runs = self.lock_runs();
-        runs.mark(self.store.state().applied())
+
+        // A crash takes the entries that a slow disk has not stored, although they were applied.
+        let index = self.store.state().applied().min((self.read_durable_index)());
+        runs.mark(index)
     }
 
     fn member_ids(&self) -> BTreeSet<u64> {

@@ -54,7 +54,7 @@ mod usage_reports;
 #[cfg(test)]
 mod tests;
 
-pub use history::{HistoryError, HistoryStorage, SaveRunLog};
+pub use history::{HistoryError, HistoryStorage, ReadDurableIndex, SaveRunLog};
 pub use leader::Timing;
 pub use leader_link::{LeaderLink, LinkError, LinkFuture};
 pub use session::assignments::complete_assignment;

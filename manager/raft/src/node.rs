@@ -190,6 +190,21 @@ impl RaftNode {
         self.raft.initialize(BTreeMap::from([(self.raft_id, member)])).await.map_err(|e| failed(&e))
     }
 
+    /// Returns a function that reads the last log index that this member keeps after a crash.
+    ///
+    /// The applied index can be higher: openraft 0.10.2 applies a committed entry before the
+    /// member's own write of it has ended.
+    pub fn durable_index_reader(&self) -> impl Fn() -> u64 + Send + Sync + use<> {
+        let progress = self.raft.watch_log_progress();
+        let index_at_start = self.index_at_start;
+
+        move || match progress.get().and_then(|flushed| flushed.last_log_id) {
+            Some(id) => id.index,
+            // No entry was written since the start, or since the last vote.
+            None => index_at_start,
+        }
+    }
+
     /// The last log index; `None` if the log is empty.
     pub(crate) fn log_end(&self) -> Option<u64> {
         self.raft.metrics().borrow_watched().last_log_index

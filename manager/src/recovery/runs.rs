@@ -34,6 +34,7 @@ pub fn open(dir: &Path, raft: &RaftNode) -> HistoryStorage {
     HistoryStorage {
         runs: RunLog::resume(RUNS.load_or_discard(&path), raft.raft_id),
         log_index: raft.index_at_start,
+        read_durable_index: Box::new(raft.durable_index_reader()),
         save: Box::new(move |runs| save(path.clone(), runs).boxed()),
     }
 }

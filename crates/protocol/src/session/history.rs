@@ -6,8 +6,8 @@
 //! seen tick 501 of that run therefore knows the copy from an original that has rebooted.
 //!
 //! Invariants:
-//! - A node learns a tick only after the manager has synced it. A disk that was never copied or
-//!   rolled back thus contains every mark, however old the mark is and whatever the clocks say.
+//! - A node learns a tick or a log index only after the manager has synced it. A disk that was
+//!   never copied or rolled back thus contains every mark, whatever its age and the clocks say.
 //! - A refusal needs a majority of the voters that the node knew, because Raft repairs a minority.
 //!   Only those count that are members in the judged cluster.
 //! - Runs belong to a Raft id. A forced, restored or rebuilt manager has a new one, and lacks
@@ -36,7 +36,7 @@ pub struct HistoryMarks {
 pub struct HistoryMark {
     pub run_id: u64,
     pub tick: u64,
-    /// The log index that the manager had applied.
+    /// The log index that the manager had applied and synced.
     pub index: u64,
 }
 

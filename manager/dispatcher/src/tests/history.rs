@@ -74,6 +74,17 @@ async fn a_node_learns_only_the_ticks_that_are_on_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_learns_only_the_entries_that_are_on_the_disk() {
+    let world = world_with_one_voter().await;
+    let stored_index = world.store.state().applied();
+    world.durable_index.store(stored_index, Ordering::Relaxed);
+
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
+
+    assert_eq!(receive_marks(&world).await.by_raft_id[&RAFT_ID].index, stored_index);
+}
+
+#[tokio::test(start_paused = true)]
 async fn false_marks_in_the_name_of_a_connected_node_alarm_and_refuse_no_one_else() {
     let mut world = world_with_one_voter().await;
     let true_marks = receive_marks(&world).await;

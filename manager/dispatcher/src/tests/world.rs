@@ -8,7 +8,7 @@ use std::{
     io,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, SystemTime},
 };
@@ -105,6 +105,7 @@ pub(crate) struct World {
     /// The marks in the next Hello.
     pub(crate) history: HistoryMarks,
     pub(crate) is_disk_full: Arc<AtomicBool>,
+    pub(crate) durable_index: Arc<AtomicU64>,
 }
 
 pub(crate) fn node(n: u8) -> NodeId {
@@ -157,7 +158,8 @@ pub(crate) async fn world_with(timing: Timing) -> World {
     put(&store, Actor::Operator, objects).await;
     let link = Arc::new(LoopbackLink::default());
     let is_disk_full = Arc::new(AtomicBool::new(false));
-    let storage = history_storage(Arc::clone(&is_disk_full));
+    let durable_index = Arc::new(AtomicU64::new(u64::MAX));
+    let storage = history_storage(Arc::clone(&is_disk_full), Arc::clone(&durable_index));
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing, storage);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
     World {
@@ -174,13 +176,15 @@ pub(crate) async fn world_with(timing: Timing) -> World {
         accepts_large_frames: true,
         history: HistoryMarks::default(),
         is_disk_full,
+        durable_index,
     }
 }
 
-fn history_storage(is_disk_full: Arc<AtomicBool>) -> HistoryStorage {
+fn history_storage(is_disk_full: Arc<AtomicBool>, durable_index: Arc<AtomicU64>) -> HistoryStorage {
     HistoryStorage {
         runs: RunLog::resume(None, RAFT_ID),
         log_index: 0,
+        read_durable_index: Box::new(move || durable_index.load(Ordering::Relaxed)),
         save: Box::new(move |_| {
             let is_full = is_disk_full.load(Ordering::Relaxed);
             let saved = if is_full { Err(io::Error::other("the disk is full")) } else { Ok(()) };
