@@ -20,6 +20,9 @@ const WINDOW_LOG_MAX: u32 = 23;
 const COMPRESSED_MARK: u8 = 2;
 /// The backup key is random, so a higher cost of scrypt would add no protection.
 const SCRYPT_COST: u32 = 1024;
+const SCRYPT_BLOCK_SIZE: u32 = 8;
+/// restic accepts no other size.
+pub(super) const SALT_BYTES: usize = 64;
 
 /// The master key of one repository. It reveals neither the backup key nor the key of another
 /// repository.
@@ -49,7 +52,7 @@ impl Cipher {
 
     /// Returns the file from which restic gets this key with the backup key as its password.
     pub(super) fn key_file(&self, password: &BackupKey) -> Result<Vec<u8>> {
-        let salt = random_bytes::<64>().to_vec();
+        let salt = random_bytes::<SALT_BYTES>().to_vec();
         let kdf = "scrypt".to_owned();
         let mut file = KeyFile {
             hostname: None,
@@ -57,18 +60,33 @@ impl Cipher {
             created: None,
             kdf,
             n: SCRYPT_COST,
-            r: 8,
+            r: SCRYPT_BLOCK_SIZE,
             p: 1,
             data: Vec::new(),
             salt,
         };
 
-        let (encrypt, k, r) = file
-            .kdf_key(&password.as_str())
-            .map_err(|error| refused(error.display_log()))?
-            .to_keys();
-        file.data = Self::from_slice(&[encrypt, k, r].concat()).seal(&to_json(&self.master_key()));
+        file.data = Self::of_key_file(&file, password)?.seal(&to_json(&self.master_key()));
         Ok(to_json(&file))
+    }
+
+    /// Whether [`Self::key_file`] has made the file. Other parameters of scrypt are not tried,
+    /// because they could take any time and memory.
+    pub(super) fn is_in_key_file(&self, file: &KeyFile, password: &BackupKey) -> Result<bool> {
+        if (file.n, file.r, file.p) != (SCRYPT_COST, SCRYPT_BLOCK_SIZE, 1) {
+            return Ok(false);
+        }
+
+        let json = Self::of_key_file(file, password)?.unseal(&file.data).unwrap_or_default();
+        let Ok(key) = serde_json::from_slice::<MasterKey>(&json) else { return Ok(false) };
+        Ok([key.encrypt, key.mac.k, key.mac.r].concat() == self.0[..])
+    }
+
+    /// Returns the key that seals the data of the file.
+    fn of_key_file(file: &KeyFile, password: &BackupKey) -> Result<Self> {
+        let key = file.kdf_key(&password.as_str()).map_err(|error| refused(error.display_log()))?;
+        let (encrypt, k, r) = key.to_keys();
+        Ok(Self::from_slice(&[encrypt, k, r].concat()))
     }
 
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {

@@ -70,7 +70,9 @@ impl OpenRepository {
         let repository = Self::connect(location)?;
         repository.writable_store()?;
 
-        if !repository.has_config(&location.path)? {
+        if repository.has_config(&location.path)? {
+            repository.ensure_key_file()?;
+        } else {
             repository.require_target()?;
             repository.create()?;
         }
@@ -171,7 +173,7 @@ impl OpenRepository {
 
     /// Two leaders may do this at once, because both derive the same key.
     fn create(&self) -> Result {
-        self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?)?;
+        self.ensure_key_file()?;
 
         self.writable_store()?.write(
             &format!("{}/config", self.location.path),

@@ -7,6 +7,7 @@ mod cipher;
 mod epochs;
 mod files;
 mod index;
+mod key_files;
 mod listing;
 mod nodes;
 mod pack;

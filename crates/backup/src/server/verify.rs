@@ -7,7 +7,6 @@ use crate::{
         Folder, Index, OpenRepository, Pack, TreeReader, TreeScan, damaged_pack, read_checked_blobs,
     },
 };
-use rustic_core::repofile::KeyFile;
 use swarm_backup_job::Progress;
 
 /// Fails for newly found damage, and for as long as a snapshot needs a damaged pack.
@@ -42,29 +41,7 @@ pub(crate) fn verify_repository(
     }
 
     repository.check_epoch_records()?;
-    check_key_files(repository)
-}
-
-/// Only restic reads these files. Version 0.19 gives up at the first one that it cannot decode,
-/// even if another one has the key.
-fn check_key_files(repository: &OpenRepository) -> Result {
-    let ids = repository.list(Folder::Keys)?;
-    if ids.is_empty() {
-        return Err(damaged("the key file that restic needs is missing"));
-    }
-
-    for id in ids.into_keys() {
-        let contents = repository.read_intact(Folder::Keys, id)?;
-        let is_valid =
-            contents.is_some_and(|json| serde_json::from_slice::<KeyFile>(&json).is_ok());
-        if !is_valid {
-            return Err(damaged(format!(
-                "{} is no valid key file, so restic cannot open the repository",
-                repository.path_of(Folder::Keys, id)
-            )));
-        }
-    }
-    Ok(())
+    repository.check_key_files()
 }
 
 fn read_packs(

@@ -127,6 +127,22 @@ fn a_stray_key_file_fails_the_verification_until_it_is_deleted() {
 }
 
 #[test]
+fn the_next_backup_adds_the_key_file_if_none_opens_the_repository() {
+    let fixture = Fixture::new();
+    fixture.save_file(b"data");
+    let keys = fixture.path("target/volumes/db/keys");
+
+    fs::remove_dir_all(&keys).unwrap();
+    fs::rename(fixture.path("target/state/keys"), &keys).unwrap();
+    assert_fails(fixture.run(Operation::Verify(None)), "the next backup adds it");
+
+    fixture.save().unwrap();
+    fixture.save().unwrap();
+    fixture.run(Operation::Verify(None)).unwrap();
+    assert_eq!(fixture.open().list(Folder::Keys).unwrap().len(), 2);
+}
+
+#[test]
 fn a_read_error_leaves_no_snapshot() {
     let fixture = Fixture::new();
     let unreadable = fs::File::open(fixture.path("volume")).unwrap();
