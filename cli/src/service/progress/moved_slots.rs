@@ -171,7 +171,12 @@ impl SlotWait {
             }
             (None, _) if has_completed => SlotState::Works,
             (None, _) if is_late && newest.desired_state == TaskState::Shutdown => {
-                SlotState::Failed("its restart policy allows no replacement".to_owned())
+                // A sidecar that has stopped with its primary returns with the next one.
+                let has_followed = newest.status.state == TaskState::Shutdown;
+                SlotState::Failed(match primary_name(&service.spec.labels) {
+                    Some(primary) if has_followed => format!("it waits for a task of {primary}"),
+                    _ => "its restart policy allows no replacement".to_owned(),
+                })
             }
             (None, state) => SlotState::Starting(format!("has the state {state}")),
         }
