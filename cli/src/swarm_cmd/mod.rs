@@ -21,12 +21,14 @@ use crate::command_line::{BooleanFlag as _, values};
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_line};
+use crate::output::{print, print_line, warn};
 use crate::query::escape;
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
 use stored_spec::stored_spec;
-use swarm_types::{InitRequest, JoinRequest, Node, NodeId, Role, Swarm, SwarmSpec};
+use swarm_types::{
+    InitRequest, JoinRequest, Node, NodeId, NodeState, Role, STALE_PROXY_WARNING, Swarm, SwarmSpec,
+};
 use unlock::{UnlockKeyArgs, print_unlock_instructions};
 
 const API_HINT: &str = "The API port is on. Run 'swarm ui' for the web UI, or 'swarm user \
@@ -352,6 +354,13 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         }
     }
 
+    // Docker's response to the update has no field for warnings.
+    let changes_running_proxy =
+        spec.proxy != swarm.spec.proxy && swarm.spec.proxy.as_ref().is_some_and(|old| old.enabled);
+    if changes_running_proxy {
+        warn_of_stale_proxy(cli).await?;
+    }
+
     let body = crate::json_patch::apply_changes(raw, &swarm.spec, &spec)?;
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
 
@@ -362,4 +371,13 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         print_unlock_instructions(cli).await?;
     }
     confirm_encryption(&args.spec, cli).await
+}
+
+async fn warn_of_stale_proxy(cli: &Cli) -> CliResult {
+    let nodes: Vec<Node> = cli.api.get("/nodes").await?;
+
+    if nodes.iter().any(|node| node.status.state == NodeState::Down) {
+        warn(&format!("WARNING: {STALE_PROXY_WARNING}"));
+    }
+    Ok(())
 }

@@ -138,9 +138,7 @@ impl Route {
         self.middlewares.iter().filter(|middleware| middleware.is_guard())
     }
 
-    /// Whether the route has a guard, or is closed.
-    #[must_use]
-    pub fn is_restricted(&self) -> bool {
+    pub(crate) fn is_restricted(&self) -> bool {
         self.closed.is_some() || self.guards().next().is_some()
     }
 }

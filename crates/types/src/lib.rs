@@ -80,7 +80,7 @@ pub use objects::dns_zone::{DnsVariables, DnsZoneSpec, InvalidDnsZone};
 pub use objects::metadata::{Labels, STACK_IMAGE_LABEL, STACK_LABEL, Version, is_default};
 pub use objects::proxy::{
     AcmeSpec, CERTIFICATE_LABEL, DefaultEntryPoints, DefinitionOption, EntryPoint, EntryPoints,
-    HttpsRedirect, ProxySpec, ROUTE_LABEL, is_request_label,
+    HttpsRedirect, ProxySpec, ROUTE_LABEL, STALE_PROXY_WARNING, is_request_label,
 };
 pub use objects::tunnel::TunnelEndpoint;
 pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};

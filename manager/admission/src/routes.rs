@@ -13,8 +13,8 @@ use swarm_routing::{
 };
 use swarm_state::{Guard, Service, State, Table};
 use swarm_types::{
-    NetworkId, NodeState, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, ServiceId, ServiceSpec,
-    Severity,
+    NetworkId, NodeState, PortConfig, PortProtocol, ProxySpec, ROUTE_LABEL, STALE_PROXY_WARNING,
+    ServiceId, ServiceSpec, Severity,
 };
 
 const IMPORT_ADVICE: &str = "; the proxy replaces Traefik, and `swarm route import STACK_FILE` \
@@ -341,30 +341,23 @@ pub fn stack_route_warnings(
         return Vec::new();
     }
 
-    let compiled = compile_with(view, proxy, &[], pruned);
-    let problems = compiled.problems.into_iter().map(|problem| (problem.service, problem.message));
+    let problems = compile_with(view, proxy, &[], pruned).problems.into_iter();
+    let mut warnings: Vec<_> = problems
+        .filter(|problem| routed.contains(&problem.service))
+        .map(|problem| (problem.service, problem.message))
+        .collect();
 
-    problems
-        .chain(warn_of_stale_guards(&view.state, proxy, &compiled.routes))
-        .filter(|(service, _)| routed.contains(service))
-        .collect()
+    // Any label may restrict a route, also that of another service.
+    if has_stale_proxy(&view.state, proxy) {
+        warnings.extend(routed.iter().map(|id| (*id, STALE_PROXY_WARNING.to_owned())));
+    }
+    warnings
 }
 
-/// A proxy serves its last routes without its agent, so a new guard does not protect that node.
-fn warn_of_stale_guards(
-    state: &State,
-    proxy: &ProxySpec,
-    routes: &[Route],
-) -> Vec<(ServiceId, String)> {
-    let has_stale_proxy = state
+/// Whether a change of the routes may miss a proxy. That serves its last routes without its agent.
+#[must_use]
+pub fn has_stale_proxy(state: &State, proxy: &ProxySpec) -> bool {
+    state
         .nodes()
-        .any(|node| node.api.status.state == NodeState::Down && swarm_routes::runs_on(proxy, node));
-    if !has_stale_proxy {
-        return Vec::new();
-    }
-
-    let warning = "a node of the proxy is down: if its host still runs, it serves the former \
-        routes, without a new or changed guard; see `swarm node ls`";
-    let guarded = routes.iter().filter(|route| route.is_restricted()).map(|route| route.service);
-    BTreeSet::from_iter(guarded).into_iter().map(|service| (service, warning.to_owned())).collect()
+        .any(|node| node.api.status.state == NodeState::Down && swarm_routes::runs_on(proxy, node))
 }

@@ -13,6 +13,10 @@ pub const CERTIFICATE_LABEL: &str = "swarm.certificate";
 /// and a suffix.
 pub const ROUTE_LABEL: &str = "swarm.route";
 
+/// Accompanies a change of the routes while a node is down. A proxy needs no agent to serve.
+pub const STALE_PROXY_WARNING: &str = "a node is down: if its host still runs the proxy, that \
+    serves the former routes, without a new or changed guard; see `swarm node ls`";
+
 /// Whether the label decides on the requests of a task, in our form or in Traefik's.
 #[must_use]
 pub fn is_request_label(name: &str) -> bool {

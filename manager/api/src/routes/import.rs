@@ -11,7 +11,7 @@ use swarm_admission::{
     payloads::{CreatePayload, UpdatePayload},
     pipeline::{StatelessSteps, plan_write},
     request::ApiRequest,
-    routes::compile_with,
+    routes::{compile_with, has_stale_proxy},
     status::{ApiResult, json},
 };
 use swarm_routes::import_certificates;
@@ -63,6 +63,9 @@ fn plan_import(
             .into_iter()
             .filter(|problem| !proxy.enabled || !known.contains(problem)),
     );
+    if has_stale_proxy(&view.state, &proxy) {
+        output.warnings.push(swarm_types::STALE_PROXY_WARNING.to_owned());
+    }
 
     changes.extend(import_certificates(
         &view.state,

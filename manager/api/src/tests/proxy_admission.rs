@@ -75,24 +75,23 @@ async fn a_stored_conflict_blocks_no_scaling_and_a_new_one_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_guard_gets_a_warning_while_a_node_of_the_proxy_is_down() {
+async fn a_route_and_a_middleware_get_a_warning_while_a_node_of_the_proxy_is_down() {
     let world = world_with_ingress().await;
     update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await;
     let mut down = node(2, "cut-off", swarm_types::Role::Worker);
     down.api.status.state = NodeState::Down;
     world.put(Object::Node(Arc::new(down))).await;
-    let labels = json!({
-        "swarm.route": "admin.example.com",
-        "swarm.route.middlewares": "lan",
-        "traefik.http.middlewares.lan.ipallowlist.sourcerange": "10.0.0.0/8",
-    });
+    let labels = json!({"traefik.http.middlewares.lan.ipallowlist.sourcerange": "10.0.0.0/8"});
 
-    let (_, open) = world.post("/services/create", &routed("shop", "shop.example.com")).await;
-    let (_, guarded) =
-        world.post("/services/create", &with(spec("admin"), "/Labels", labels)).await;
+    for (service, has_warning) in [
+        (routed("shop", "shop.example.com"), true),
+        (with(spec("guards"), "/Labels", labels), true),
+        (spec("db"), false),
+    ] {
+        let (_, body) = world.post("/services/create", &service).await;
 
-    assert!(!open.to_string().contains("is down"), "{open}");
-    assert!(guarded["Warnings"].to_string().contains("serves the former routes"), "{guarded}");
+        assert_eq!(body.to_string().contains("serves the former routes"), has_warning, "{body}");
+    }
 }
 
 #[tokio::test]
