@@ -3283,6 +3283,11 @@ components:
             type: string
           type: array
           uniqueItems: true
+        Node:
+          description: The host name or the id of the node that has the data, or had it last.
+          type:
+          - string
+          - 'null'
         Stack:
           type: string
       type: object

@@ -10,11 +10,11 @@ mod destination;
 #[cfg_attr(not(feature = "age"), path = "without_age.rs")]
 mod encryption;
 mod file;
-mod forget;
 mod inspect;
 mod key_file;
 mod keys;
 mod list;
+mod losses;
 mod restored;
 mod runs;
 mod save;
@@ -30,10 +30,8 @@ pub(crate) use target::{is_target_url, resolve_target};
 use crate::cli::Cli;
 use crate::command_line::{Invocation, PositionalArgs};
 use crate::error::CliResult;
-use crate::output::print_line;
 use crate::render::list::ListFormatArgs;
 use swarm_client::paths;
-use swarm_types::backups::status::BackupSelection;
 
 const ENABLE_EXAMPLES: &str = "swarm backup enable s3://bucket/prod --key-file prod.key
 AWS_PROFILE=garage swarm backup enable s3://bucket/prod --key-file prod.key --schedule @hourly
@@ -50,8 +48,8 @@ pub(crate) struct BackupArgs {
 #[derive(clap::Subcommand, Debug)]
 enum BackupCommand {
     /// Accept that data has shrunk or a retention is shorter, and let the earlier backups expire
-    #[command(override_usage = "NAME [NAME...]")]
-    Accept(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] NAME [NAME...]")]
+    Accept(losses::LossArgs),
     /// Stop the backups; the existing ones stay
     #[command(override_usage = "")]
     Disable(PositionalArgs),
@@ -60,7 +58,7 @@ enum BackupCommand {
     Enable(settings::EnableArgs),
     /// Give up the snapshots that are missing in the target
     #[command(override_usage = "[OPTIONS] NAME [NAME...]")]
-    Forget(forget::ForgetArgs),
+    Forget(losses::ForgetArgs),
     /// Verify a backup file and display its contents
     #[command(override_usage = "[OPTIONS] FILE")]
     Inspect(inspect::InspectArgs),
@@ -85,19 +83,13 @@ pub(crate) async fn run(args: &BackupArgs, invocation: &Invocation, cli: &Cli) -
     }
 
     match &args.command {
-        Some(BackupCommand::Accept(PositionalArgs { args })) => {
-            invocation.at_least_one_arg(args)?;
-            let selection =
-                BackupSelection { names: args.iter().cloned().collect(), stack: String::new() };
-            cli.api.post_empty(paths::ACCEPT_BACKUP_LOSS, Some(&selection)).await?;
-            print_line(&args.join("\n"))
-        }
+        Some(BackupCommand::Accept(args)) => losses::accept(args, invocation, cli).await,
         Some(BackupCommand::Disable(PositionalArgs { args })) => {
             invocation.no_args(args)?;
             settings::disable(cli).await
         }
         Some(BackupCommand::Enable(args)) => settings::enable(args, invocation, cli).await,
-        Some(BackupCommand::Forget(args)) => forget::run(args, invocation, cli).await,
+        Some(BackupCommand::Forget(args)) => losses::forget(args, invocation, cli).await,
         Some(BackupCommand::Inspect(args)) => inspect::run(args, invocation),
         Some(BackupCommand::Ls(args)) => list::run(args, invocation, cli).await,
         Some(BackupCommand::Run(args)) => runs::start(paths::START_BACKUP, args, cli).await,

@@ -38,6 +38,7 @@ pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
     let selection = BackupSelection {
         names: args.names.iter().cloned().collect(),
         stack: args.stack.clone().unwrap_or_default(),
+        node: None,
     };
     let StartedBackupRun { id } = cli.api.post(path, &selection).await?;
     if args.detach.unwrap_or_default() {

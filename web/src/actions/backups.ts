@@ -25,15 +25,15 @@ export const verifyBackups = (): Action => ({
   }),
 });
 
-export const acceptLoss = ({ Name }: BackupSourceStatus): Action => ({
+export const acceptLoss = ({ Name, Node, NodeID }: BackupSourceStatus): Action => ({
   title: `Accept the size of ${Name}`,
   verb: "Accept",
   isDestructive: true,
   preview: () => ({
     effect: "The retention applies again to the backups from before the data shrank.",
     warning: "The next backup may delete them.",
-    command: command("backup accept", Name),
-    apply: () => call("post", "/swarm/backups/accept", { body: { Names: [Name], Stack: "" } }),
+    command: command("backup accept", ...(NodeID ? ["--node", Node] : []), Name),
+    apply: () => call("post", "/swarm/backups/accept", { body: { Names: [Name], Stack: "", Node: NodeID } }),
   }),
 });
 

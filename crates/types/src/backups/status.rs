@@ -35,6 +35,9 @@ pub struct BackupEnableRequest {
 pub struct BackupSelection {
     pub names: BTreeSet<String>,
     pub stack: String,
+    /// The host name or the id of the node that has the data, or had it last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -122,6 +122,8 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
             selected.try_for_each(|source| require_retention_grant(view, source))?;
         }
 
+        require_one_node(view, &selection, |source| source.shrunk_from().is_some())?;
+
         let changes = accept_shrinkage(&view.state, &selects);
         let changed = Vec::from_iter(changes.iter().map(Change::key));
         let is_affected = |id| is_accepted(view, &changed, id);
@@ -144,6 +146,8 @@ pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
             return Err(ApiError::bad_request("name the data whose backups you give up"));
         }
 
+        require_one_node(view, &selection, |source| scope.applies_to(source))?;
+
         let selects = |source: &BackupSource| is_selected(view, &selection, source);
         let changes = forget_backups(&view.state, scope, &selects);
         let is_affected =
@@ -153,6 +157,36 @@ pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
 
     commit(&context.committer, request, plan_write).await?;
     Ok(empty(StatusCode::OK))
+}
+
+/// Several nodes may have a volume of one name, and the operator may know of the loss on only one.
+/// `has_loss` tells whether the request gives up snapshots of a source.
+fn require_one_node(
+    view: &View,
+    selection: &BackupSelection,
+    has_loss: impl Fn(&BackupSource) -> bool,
+) -> ApiResult<()> {
+    let mut hostnames_by_name = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for source in view.state.backups().sources() {
+        if let Some(data) = source.location()
+            && is_selected(view, selection, source)
+            && has_loss(source)
+        {
+            let hostnames = hostnames_by_name.entry(&data.name).or_default();
+            hostnames.insert(data.node, data.hostname.as_str());
+        }
+    }
+
+    let Some((name, hostnames)) = hostnames_by_name.into_iter().find(|(_, own)| own.len() > 1)
+    else {
+        return Ok(());
+    };
+
+    let nodes = hostnames.iter().map(|(id, hostname)| format!("{hostname} ({id})"));
+    Err(ApiError::bad_request(format!(
+        "this would give up backups of {name} from {}: choose one node with --node",
+        Vec::from_iter(nodes).join(", ")
+    )))
 }
 
 /// For the state, the request may change only the settings, which have the former owner of the
@@ -181,10 +215,15 @@ fn require_retention_grant(view: &View, source: &BackupSource) -> Result<(), Den
 
 fn is_selected(
     view: &View,
-    BackupSelection { names, stack }: &BackupSelection,
+    BackupSelection { names, stack, node }: &BackupSelection,
     source: &BackupSource,
 ) -> bool {
+    let is_on = |node: &String| {
+        source.location().is_some_and(|data| data.hostname == *node || data.node.as_str() == node)
+    };
+
     shows_backup_source(view, source)
+        && node.as_ref().is_none_or(is_on)
         && (names.is_empty() || names.iter().any(|name| has_backup_name(&view.state, source, name)))
         && (stack.is_empty() || source.stack() == Some(stack.as_str()))
 }

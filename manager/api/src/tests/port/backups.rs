@@ -4,7 +4,7 @@ use super::*;
 use crate::backups::settings::plan_enable;
 use swarm_access::{Principal, View};
 use swarm_monitoring::survey_for_alerts;
-use swarm_state::{BackupAttempt, BackupFailure, BackupSnapshot, BackupSource};
+use swarm_state::{BackupAttempt, BackupFailure, BackupSnapshot, BackupSource, BackupSubject};
 use swarm_types::status_text::RESTORE_FAILURE;
 
 const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-hunter2";
@@ -292,6 +292,38 @@ async fn after_an_outage_of_the_target_only_a_request_for_all_drops_a_retired_so
 
     assert_eq!(world.post("/swarm/backups/forget?all=true", &selection).await.0, 200);
     assert_eq!(count_sources(), 0);
+}
+
+#[tokio::test]
+async fn a_loss_on_several_nodes_is_given_up_for_one_node_at_a_time() {
+    let world = with_sources().await;
+    let held = BackupSnapshot { held_below_bytes: Some(1000), ..BackupSnapshot::default() };
+    edit_source(&world, |source| {
+        source.snapshots = vec![held];
+        source.is_retired = true;
+        source.last_verification = failed("the backup is damaged");
+    })
+    .await;
+    edit_source(&world, |copy| {
+        copy.id = swarm_types::BackupSourceId::from_random([7; 16]);
+        copy.version = swarm_types::Version::default();
+        let BackupSubject::Data(data) = &mut copy.subject else { panic!("expected a volume") };
+        data.node = swarm_types::NodeId::from_random([7; 16]);
+        data.hostname = "other".to_owned();
+    })
+    .await;
+
+    for path in ["/swarm/backups/accept", "/swarm/backups/forget?all=true"] {
+        let (_, refusal) = world.post(path, &json!({"Names": ["shop_data"]})).await;
+        assert!(refusal.to_string().contains("choose one node with --node"), "{refusal}");
+
+        let (status, _) = world.post(path, &json!({"Names": ["shop_data"], "Node": "other"})).await;
+        assert_eq!(status, 200);
+    }
+
+    let state = world.store.state();
+    let remaining = state.backups().sources_of("shop_data");
+    assert_eq!(Vec::from_iter(remaining.map(|(source, _)| source.shrunk_from().is_some())), [true]);
 }
 
 #[tokio::test]

@@ -42,6 +42,7 @@ pub(crate) fn find_faults(
 ) -> Vec<BackupFault> {
     let subject = name_source(source);
     let name = source.name();
+    let selection = format_selection(source);
     let failure_of = |attempt: Option<&BackupAttempt>| {
         let failure = attempt?.failure.as_ref()?;
         Some((failure.since, redact_backup_error(view, &failure.error)))
@@ -50,13 +51,13 @@ pub(crate) fn find_faults(
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
         let advice = if source.has_lost_snapshot() {
             format!(
-                "Put the deleted files back, or give them up with `swarm backup forget {name}`. \
+                "Put the deleted files back, or give them up with `swarm backup forget {selection}`. \
                  Then run `swarm backup verify {name}`, after another backup if the newest is lost"
             )
         } else if source.is_retired {
             format!(
                 "Repair the target and run `swarm backup verify {name}`, or give up all these \
-                 backups with `swarm backup forget --all {name}`"
+                 backups with `swarm backup forget --all {selection}`"
             )
         } else {
             format!(
@@ -128,6 +129,14 @@ pub(crate) fn find_faults(
     [failed, unverified, overdue, find_shrinkage(source), unpruned].into_iter().flatten().collect()
 }
 
+/// Returns the arguments that spare the data of the same name on the other nodes.
+fn format_selection(source: &BackupSource) -> String {
+    match source.location() {
+        Some(data) => format!("--node {} {}", data.hostname, data.name),
+        None => source.name().to_owned(),
+    }
+}
+
 fn describe_age(source: &BackupSource, now: Timestamp) -> String {
     let Some(newest) = source.snapshots.last() else { return "no backup exists".to_owned() };
 
@@ -160,7 +169,8 @@ fn find_shrinkage(source: &BackupSource) -> Option<BackupFault> {
             "the size fell from {old_size} to {new_size}, so the earlier backups do not expire"
         ),
         advice: format!(
-            "If that is intended, an admin runs `swarm backup accept {name}`.{}",
+            "If that is intended, an admin runs `swarm backup accept {}`.{}",
+            format_selection(source),
             restore.unwrap_or_default()
         ),
     })
