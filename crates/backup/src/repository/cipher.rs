@@ -29,6 +29,15 @@ pub(super) const SALT_BYTES: usize = 64;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Cipher(ByteArray<64>);
 
+/// What the backup key finds in a key file.
+pub(super) enum KeyFileContents {
+    OwnKey,
+    /// The file comes from another repository of the same target.
+    OtherKey,
+    /// The file has another password, or restic has written it.
+    Locked,
+}
+
 impl Cipher {
     /// A change of this function makes all existing backups unreadable.
     pub(crate) fn derive(key: &BackupKey, repository: &str) -> Self {
@@ -70,16 +79,23 @@ impl Cipher {
         Ok(to_json(&file))
     }
 
-    /// Whether [`Self::key_file`] has made the file. Other parameters of scrypt are not tried,
-    /// because they could take any time and memory.
-    pub(super) fn is_in_key_file(&self, file: &KeyFile, password: &BackupKey) -> Result<bool> {
+    /// Tries only the parameters of [`Self::key_file`], because others could take any time and
+    /// memory.
+    pub(super) fn identify_key_file(
+        &self,
+        file: &KeyFile,
+        password: &BackupKey,
+    ) -> Result<KeyFileContents> {
         if (file.n, file.r, file.p) != (SCRYPT_COST, SCRYPT_BLOCK_SIZE, 1) {
-            return Ok(false);
+            return Ok(KeyFileContents::Locked);
         }
+        let Some(json) = Self::of_key_file(file, password)?.unseal(&file.data) else {
+            return Ok(KeyFileContents::Locked);
+        };
 
-        let json = Self::of_key_file(file, password)?.unseal(&file.data).unwrap_or_default();
-        let Ok(key) = serde_json::from_slice::<MasterKey>(&json) else { return Ok(false) };
-        Ok([key.encrypt, key.mac.k, key.mac.r].concat() == self.0[..])
+        let is_own = serde_json::from_slice::<MasterKey>(&json)
+            .is_ok_and(|key| [key.encrypt, key.mac.k, key.mac.r].concat() == self.0[..]);
+        Ok(if is_own { KeyFileContents::OwnKey } else { KeyFileContents::OtherKey })
     }
 
     /// Returns the key that seals the data of the file.

@@ -70,9 +70,7 @@ impl OpenRepository {
         let repository = Self::connect(location)?;
         repository.writable_store()?;
 
-        if repository.has_config(&location.path)? {
-            repository.ensure_key_file()?;
-        } else {
+        if !repository.has_config(&location.path)? {
             repository.require_target()?;
             repository.create()?;
         }
@@ -173,7 +171,7 @@ impl OpenRepository {
 
     /// Two leaders may do this at once, because both derive the same key.
     fn create(&self) -> Result {
-        self.ensure_key_file()?;
+        self.add_key_file()?;
 
         self.writable_store()?.write(
             &format!("{}/config", self.location.path),

@@ -1,10 +1,10 @@
 //! Keeps a repository readable for restic. This program derives its key, and needs no key file.
 //!
-//! For example, `restic key passwd` replaces the key file with one for another password. The
-//! verification then fails, and the next backup adds a file for the backup key.
+//! For example, `restic key passwd` replaces the key file with one for another password. The next
+//! verification adds a file for the backup key.
 
 use super::{
-    cipher::SALT_BYTES,
+    cipher::{KeyFileContents, SALT_BYTES},
     files::{Folder, OpenRepository},
 };
 use crate::error::{Result, damaged};
@@ -16,52 +16,54 @@ const KEY_FILES_MAX: usize = 20;
 const SEALED_BYTES_MIN: usize = 32;
 
 impl OpenRepository {
-    /// Fails unless restic opens the repository with the backup key. restic 0.19 gives up at the
-    /// first file that it cannot use, even if another one has the key.
-    pub(crate) fn check_key_files(&self) -> Result {
+    /// Adds a file for the backup key if none has it. Two leaders may each add one.
+    ///
+    /// Fails for a file that may keep restic out. Version 0.19 gives up at the first one that is
+    /// invalid or has the key of another repository, even if a later one has the right key.
+    pub(crate) fn ensure_key_file(&self) -> Result {
         let ids = self.list(Folder::Keys)?;
-        if ids.len() > KEY_FILES_MAX {
-            return Err(damaged(format!("restic reads only {KEY_FILES_MAX} of its key files")));
-        }
+        let count = ids.len();
+        self.check_key_file_count(count)?;
 
+        let mut has_own_file = false;
         for id in ids.into_keys() {
-            if self.read_key_file(id)?.is_none() {
-                let path = self.path_of(Folder::Keys, id);
-                return Err(damaged(format!("{path} is no valid key file; delete that file")));
+            let contents = match self.read_key_file(id)? {
+                Some(file) => Some(self.cipher.identify_key_file(&file, &self.location.key)?),
+                None => None,
+            };
+            match contents {
+                Some(KeyFileContents::OwnKey) => has_own_file = true,
+                // The operator has run `restic key add`.
+                Some(KeyFileContents::Locked) => {}
+                Some(KeyFileContents::OtherKey) | None => {
+                    let path = self.path_of(Folder::Keys, id);
+                    return Err(damaged(format!(
+                        "{path} is no valid key file of this repository; delete that file"
+                    )));
+                }
             }
         }
 
-        if self.lacks_own_key_file()? {
-            return Err(damaged(
-                "the key file that restic needs is missing; the next backup adds it",
-            ));
+        if has_own_file {
+            return Ok(());
         }
-        Ok(())
+
+        self.check_key_file_count(count + 1)?;
+        self.add_key_file()
     }
 
-    /// Two leaders may each add a file, which is harmless.
-    pub(super) fn ensure_key_file(&self) -> Result {
-        if self.lacks_own_key_file()? {
-            self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?)?;
-        }
-        Ok(())
+    pub(super) fn add_key_file(&self) -> Result {
+        self.add(Folder::Keys, self.cipher.key_file(&self.location.key)?).map(drop)
     }
 
-    fn lacks_own_key_file(&self) -> Result<bool> {
-        let ids = self.list(Folder::Keys)?;
-        // A further file would not help restic, and each backup would add one.
-        if ids.len() > KEY_FILES_MAX {
-            return Ok(false);
+    fn check_key_file_count(&self, count: usize) -> Result {
+        if count > KEY_FILES_MAX {
+            return Err(damaged(format!(
+                "{}/keys has too many files for restic; keep fewer than {KEY_FILES_MAX}",
+                self.location.path
+            )));
         }
-
-        for id in ids.into_keys() {
-            if let Some(file) = self.read_key_file(id)?
-                && self.cipher.is_in_key_file(&file, &self.location.key)?
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns `None` for a file that restic cannot use with any password.

@@ -1,4 +1,4 @@
-//! Reads a repository back. It changes only the marks of damaged packs.
+//! Reads a repository back. It changes only the marks of damaged packs, and adds a missing key file.
 
 use super::connection::ProgressReporter;
 use crate::{
@@ -41,7 +41,7 @@ pub(crate) fn verify_repository(
     }
 
     repository.check_epoch_records()?;
-    repository.check_key_files()
+    repository.ensure_key_file()
 }
 
 fn read_packs(

@@ -127,19 +127,19 @@ fn a_stray_key_file_fails_the_verification_until_it_is_deleted() {
 }
 
 #[test]
-fn the_next_backup_adds_the_key_file_if_none_opens_the_repository() {
+fn the_verification_rejects_the_key_file_of_another_repository_and_adds_a_missing_one() {
     let fixture = Fixture::new();
     fixture.save_file(b"data");
     let keys = fixture.path("target/volumes/db/keys");
 
     fs::remove_dir_all(&keys).unwrap();
     fs::rename(fixture.path("target/state/keys"), &keys).unwrap();
-    assert_fails(fixture.run(Operation::Verify(None)), "the next backup adds it");
+    assert_fails(fixture.run(Operation::Verify(None)), "delete that file");
 
-    fixture.save().unwrap();
-    fixture.save().unwrap();
+    fs::remove_dir_all(&keys).unwrap();
     fixture.run(Operation::Verify(None)).unwrap();
-    assert_eq!(fixture.open().list(Folder::Keys).unwrap().len(), 2);
+    fixture.run(Operation::Verify(None)).unwrap();
+    assert_eq!(fixture.open().list(Folder::Keys).unwrap().len(), 1);
 }
 
 #[test]
