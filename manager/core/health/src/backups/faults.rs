@@ -42,7 +42,7 @@ pub(crate) fn find_faults(
 ) -> Vec<BackupFault> {
     let subject = name_source(source);
     let name = source.name();
-    let selection = format_selection(source);
+    let selection = format_selection(&view.state, source);
     let failure_of = |attempt: Option<&BackupAttempt>| {
         let failure = attempt?.failure.as_ref()?;
         Some((failure.since, redact_backup_error(view, &failure.error)))
@@ -126,15 +126,21 @@ pub(crate) fn find_faults(
         }
     });
 
-    [failed, unverified, overdue, find_shrinkage(source), unpruned].into_iter().flatten().collect()
+    let shrunk = find_shrinkage(&view.state, source);
+    [failed, unverified, overdue, shrunk, unpruned].into_iter().flatten().collect()
 }
 
 /// Returns the arguments that spare the data of the same name on the other nodes.
-fn format_selection(source: &BackupSource) -> String {
-    match source.location() {
-        Some(data) => format!("--node {} {}", data.hostname, data.name),
-        None => source.name().to_owned(),
-    }
+fn format_selection(state: &State, source: &BackupSource) -> String {
+    let Some(data) = source.location() else { return source.name().to_owned() };
+
+    // A host that has joined again is another node with the same name.
+    let mut namesakes = state.backups().sources_of(&data.name);
+    let is_ambiguous =
+        namesakes.any(|(_, other)| other.hostname == data.hostname && other.node != data.node);
+    let node = if is_ambiguous { data.node.as_str() } else { &data.hostname };
+
+    format!("--node {node} {}", data.name)
 }
 
 fn describe_age(source: &BackupSource, now: Timestamp) -> String {
@@ -144,7 +150,7 @@ fn describe_age(source: &BackupSource, now: Timestamp) -> String {
     format!("the newest backup is {} old", age.to_lowercase())
 }
 
-fn find_shrinkage(source: &BackupSource) -> Option<BackupFault> {
+fn find_shrinkage(state: &State, source: &BackupSource) -> Option<BackupFault> {
     let before = source.shrunk_from()?;
     let newest = source.snapshots.last()?;
     let first_shrunk =
@@ -170,7 +176,7 @@ fn find_shrinkage(source: &BackupSource) -> Option<BackupFault> {
         ),
         advice: format!(
             "If that is intended, an admin runs `swarm backup accept {}`.{}",
-            format_selection(source),
+            format_selection(state, source),
             restore.unwrap_or_default()
         ),
     })
