@@ -355,9 +355,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     }
 
     // Docker's response to the update has no field for warnings.
-    let changes_running_proxy =
-        spec.proxy != swarm.spec.proxy && swarm.spec.proxy.as_ref().is_some_and(|old| old.enabled);
-    if changes_running_proxy {
+    if spec.proxy != swarm.spec.proxy {
         warn_of_stale_proxy(cli).await?;
     }
 

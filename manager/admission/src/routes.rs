@@ -337,20 +337,24 @@ pub fn stack_route_warnings(
         .filter(|service| has_labels(&service.current.spec))
         .map(|service| service.id)
         .collect();
+
+    // Any label may restrict a route, also that of another service, and so may its removal.
+    let mut warnings = Vec::new();
+    if has_stale_proxy(&view.state, proxy) {
+        for service in services {
+            let was_routed = service.previous.as_ref().is_some_and(|old| has_labels(&old.spec));
+            if was_routed || routed.contains(&service.id) {
+                warnings.push((service.id, STALE_PROXY_WARNING.to_owned()));
+            }
+        }
+    }
     if routed.is_empty() {
-        return Vec::new();
+        return warnings;
     }
 
     let problems = compile_with(view, proxy, &[], pruned).problems.into_iter();
-    let mut warnings: Vec<_> = problems
-        .filter(|problem| routed.contains(&problem.service))
-        .map(|problem| (problem.service, problem.message))
-        .collect();
-
-    // Any label may restrict a route, also that of another service.
-    if has_stale_proxy(&view.state, proxy) {
-        warnings.extend(routed.iter().map(|id| (*id, STALE_PROXY_WARNING.to_owned())));
-    }
+    let own_problems = problems.filter(|problem| routed.contains(&problem.service));
+    warnings.extend(own_problems.map(|problem| (problem.service, problem.message)));
     warnings
 }
 

@@ -1,7 +1,9 @@
 //! Accepts the deployments, rollbacks and removals of stacks. The batch that accepts a deployment
 //! also holds its first steps.
 
-use super::plan::{ProjectFacts, check_base, describe_base, dry_run, placement_warnings};
+use super::plan::{
+    ProjectFacts, check_base, describe_base, dry_run, name_services, placement_warnings,
+};
 use crate::{Context, volumes::project_survey::check_new_writers};
 use http::StatusCode;
 use std::collections::BTreeMap;
@@ -11,6 +13,7 @@ use swarm_admission::{
     commit::{WritePlan, commit, linearizable_state},
     quorum::{QuorumChoice, check_deployment},
     request::{ApiRequest, parse_number},
+    routes::stack_route_warnings,
     services::{bound_ports, check_rollback_writers, host_access::describe_fallback_access},
     stack_policy,
     stacks::staging::{Staging, require_stack},
@@ -185,6 +188,11 @@ fn admit_rollback(
     });
     let pruned = removals.filter_map(|change| id_of(&change.name)).collect();
     warnings.extend(placement_warnings(state, staging.state(), &written, &pruned));
+
+    let services = written.iter().filter_map(|id| staging.state().service(*id));
+    let services = Vec::from_iter(services.map(|service| &**service));
+    let of_routes = stack_route_warnings(staging.view(), &services, &pruned);
+    warnings.extend(name_services(staging.state(), &of_routes));
 
     stack_policy::enforce(view, &mut staging.finish(()).changes, false)?;
 

@@ -408,11 +408,17 @@ impl DryRun<'_> {
             stack_policy::restriction_warning(before, &service.current.spec.labels)
         }));
         warnings.extend(written.iter().flat_map(|id| address_shortage_warnings(state, *id)));
-        warnings.extend(own_warnings.iter().filter_map(|(id, text)| {
-            Some(format!("service {}: {text}", state.service(*id)?.current.spec.name))
-        }));
+        warnings.extend(name_services(state, &own_warnings));
         warnings.extend(placement_warnings(&before.state, state, &written, pruned));
     }
+}
+
+/// Begins each warning with the name of its service.
+pub(super) fn name_services(state: &State, warnings: &[(ServiceId, String)]) -> Vec<String> {
+    let name_service = |(id, text): &(ServiceId, String)| {
+        Some(format!("service {}: {text}", state.service(*id)?.current.spec.name))
+    };
+    warnings.iter().filter_map(name_service).collect()
 }
 
 /// Checks the services that will use the changed secrets and configs once the deployment has ended.

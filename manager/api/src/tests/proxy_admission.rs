@@ -92,6 +92,10 @@ async fn a_route_and_a_middleware_get_a_warning_while_a_node_of_the_proxy_is_dow
 
         assert_eq!(body.to_string().contains("serves the former routes"), has_warning, "{body}");
     }
+
+    let version = world.store.state().service_named("shop").unwrap().version.index;
+    let (_, unrouted) = world.update("shop", version, &spec("shop")).await;
+    assert!(unrouted.to_string().contains("serves the former routes"), "{unrouted}");
 }
 
 #[tokio::test]

@@ -137,6 +137,22 @@ async fn a_rollback_restores_services_and_secrets_but_neither_counts_nor_jobs() 
 }
 
 #[tokio::test]
+async fn a_rollback_warns_of_its_routes_as_a_deployment_does() {
+    let (world, deployer) = shop().await;
+    let mut routed = idle("shop_web", "web:1");
+    routed["Spec"]["Labels"]["swarm.route"] = json!("shop.example.com");
+    let grant = json!({"Grant": [{"Kind": "host", "Value": "shop.example.com"}]});
+    allowed(world.post("/swarm/stacks/shop/update", &grant).await);
+    for service in [routed, idle("shop_web", "web:2")] {
+        succeed(&world, &deployer, DEPLOY, &file("AAAA", &[service])).await;
+    }
+
+    let (_, started) = deployer.post(ROLLBACK, &Value::Null).await;
+
+    assert!(started["Warnings"].to_string().contains("--proxy=on"), "{started}");
+}
+
+#[tokio::test]
 async fn no_rollback_makes_members_of_the_replicas_on_one_copy() {
     use swarm_state::{Batch, Change, CopyState, Object, Volume, VolumeCopy};
     use swarm_types::{Actor, NodeId, members::QUORUM_LABEL, volumes};
