@@ -155,9 +155,14 @@ pub(super) fn exit_as_removed() -> u8 {
 }
 
 /// Waits for the end of this node's Raft membership, and returns the exit code.
-pub(super) async fn until_removed(raft: &RaftNode) -> Result<u8> {
+pub(super) async fn until_removed(
+    raft: &RaftNode,
+    addresses_rx: watch::Receiver<ManagerAddresses>,
+) -> Result<u8> {
+    let list_contacts = || addresses_rx.borrow().contacts.clone();
+
     tokio::select! {
-        () = raft.until_removal_confirmed() => Ok(exit_as_removed()),
+        () = raft.until_removal_confirmed(list_contacts) => Ok(exit_as_removed()),
         applied = raft.until_removal_applied() => {
             applied?;
             tracing::info!("this node is no longer a manager");

@@ -289,7 +289,7 @@ async fn start(
 
                 tracing::info!(node_id = %identity.node_id, "manager is ready");
                 notify_ready();
-                until_removed(&raft).await
+                until_removed(&raft, addresses.subscribe()).await
             }
             Ok(false) => Ok(exit_as_removed()),
             Err(error) => {

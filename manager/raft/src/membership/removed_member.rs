@@ -50,8 +50,10 @@ impl RaftNode {
         // The membership is loaded once openraft responds. The daemon handles a stopped Raft.
         let _ = self.raft.is_initialized().await;
 
-        let (is_removed, ()) =
-            tokio::join!(self.is_removed(STARTUP_CHECK_TIMEOUT), self.wait_while_copy());
+        let (is_removed, ()) = tokio::join!(
+            self.is_removed(Vec::new(), STARTUP_CHECK_TIMEOUT),
+            self.wait_while_copy()
+        );
         self.is_suspended.send_replace(is_removed);
         !is_removed
     }
@@ -63,8 +65,11 @@ impl RaftNode {
 
     /// Waits until the leader confirms that this member was removed. Queries at the start, after a
     /// notification, and while no leader is known.
-    pub async fn until_removal_confirmed(&self) {
-        while !self.is_removed(QUORUM_TIMEOUT).await {
+    ///
+    /// `list_contacts` returns the addresses of the managers that the agent knows. All those of the
+    /// stored membership may have been demoted while this host was off.
+    pub async fn until_removal_confirmed(&self, list_contacts: impl Fn() -> Vec<String>) {
+        while !self.is_removed(list_contacts(), QUORUM_TIMEOUT).await {
             // Both are cancel-safe.
             tokio::select! {
                 () = self.until_leaderless() => {}
@@ -98,7 +103,7 @@ impl RaftNode {
     /// Queries all known managers concurrently, and follows redirects to a leader that joined while
     /// this member was down. If two leaders respond there are two clusters, and this member stays
     /// in the one that includes it.
-    async fn is_removed(&self, limit: Duration) -> bool {
+    async fn is_removed(&self, contacts: Vec<String>, limit: Duration) -> bool {
         // A partitioned leader does not know that it was replaced, so its quorum must be recent.
         if self.leads_group_with(self.raft_id, CHECK_AFTER_LEADERLESS) {
             return false;
@@ -110,6 +115,11 @@ impl RaftNode {
         let others = peers.into_iter().filter(|p| p.raft_id != self.raft_id);
         let mut responses: FuturesUnordered<_> =
             others.map(|p| self.query_membership(p.addr)).collect();
+        for addr in contacts {
+            if queried.insert(addr.clone()) {
+                responses.push(self.query_membership(addr));
+            }
+        }
 
         let mut is_out = false;
         while let Ok(Some(response)) = tokio::time::timeout_at(until, responses.next()).await {
@@ -228,6 +238,7 @@ mod tests {
     use swarm_types::NodeId;
 
     /// Two managers. The second joined while this member was away and leads; the first follows it.
+    /// Any other address knows no leader.
     struct RedirectingPeers;
 
     impl Transport for RedirectingPeers {
@@ -238,7 +249,7 @@ mod tests {
         ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
             let is_query = request.uri().path() == calls::IsMember::PATH;
             Box::pin(async move {
-                let leader = Some("two:2377".to_owned());
+                let leader = if addr == "one:2377" { Some("two:2377".to_owned()) } else { None };
                 Ok(match (addr, is_query) {
                     ("two:2377", true) => Msgpack(false).into_response(),
                     _ => CallError {
@@ -259,6 +270,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_membership_query_follows_a_redirect_to_an_unknown_leader() {
+        expect_removal("one:2377", &[]).await;
+    }
+
+    #[tokio::test]
+    async fn the_contacts_of_the_agent_confirm_a_removal_if_all_former_managers_are_gone() {
+        expect_removal("demoted:2377", &["two:2377"]).await;
+    }
+
+    /// `peer` is the only other manager in the stored membership.
+    async fn expect_removal(peer: &str, contacts: &[&str]) {
         let dir = tempfile::tempdir().expect("a directory");
         let keys = Keys::open(dir.path(), None).expect("keys");
         let node = RaftNode::open(
@@ -273,9 +294,11 @@ mod tests {
         let member = |n: u8, addr: &str| {
             (u64::from(n), Member { node_id: NodeId::from_random([n; 16]), addr: addr.to_owned() })
         };
-        let known = BTreeMap::from([member(1, "own:2377"), member(2, "one:2377")]);
+        let known = BTreeMap::from([member(1, "own:2377"), member(2, peer)]);
         node.raft.initialize(known).await.expect("a group");
-        tokio::time::timeout(Duration::from_secs(20), node.until_removal_confirmed())
+
+        let list_contacts = || contacts.iter().map(ToString::to_string).collect();
+        tokio::time::timeout(Duration::from_secs(20), node.until_removal_confirmed(list_contacts))
             .await
             .expect("the removal is confirmed");
         node.shutdown().await;

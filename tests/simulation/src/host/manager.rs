@@ -280,7 +280,7 @@ async fn run_membership(
             tokio::spawn(announce::run(raft.clone(), membership, own, addresses_rx));
         }
 
-        wait_until_removed(raft).await;
+        wait_until_removed(&setup, raft).await;
     }
     *setup.removed.lock().expect("the lock is not poisoned") = true;
 }
@@ -336,10 +336,7 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
             targets.push(first);
 
             // All managers that were known at the start may be demoted before the join ends.
-            let known =
-                setup.agent_state.lock().expect("the lock is not poisoned").managers.clone();
-            let contacts = known.into_iter().map(|manager| manager.addr);
-            for addr in raft.other_member_addrs().into_iter().chain(contacts) {
+            for addr in raft.other_member_addrs().into_iter().chain(list_contacts(setup)) {
                 if addr != request.addr && !targets.contains(&addr) {
                     targets.push(addr);
                 }
@@ -354,9 +351,14 @@ async fn become_member(setup: &ManagerSetup, raft: &RaftNode, peers: &Peers) -> 
     true
 }
 
-async fn wait_until_removed(raft: RaftNode) {
+fn list_contacts(setup: &ManagerSetup) -> Vec<String> {
+    let agent_state = setup.agent_state.lock().expect("the lock is not poisoned");
+    agent_state.managers.iter().map(|manager| manager.addr.clone()).collect()
+}
+
+async fn wait_until_removed(setup: &ManagerSetup, raft: RaftNode) {
     tokio::select! {
-        () = raft.until_removal_confirmed() => {}
+        () = raft.until_removal_confirmed(|| list_contacts(setup)) => {}
         expelled = raft.until_removal_applied() => expelled.expect("consensus"),
     }
 }
