@@ -42,17 +42,18 @@ pub(crate) fn find_faults(
 ) -> Vec<BackupFault> {
     let subject = name_source(source);
     let name = source.name();
-    let selection = format_selection(&view.state, source);
     let failure_of = |attempt: Option<&BackupAttempt>| {
         let failure = attempt?.failure.as_ref()?;
         Some((failure.since, redact_backup_error(view, &failure.error)))
     };
 
     let unverified = failure_of(source.last_verification.as_ref()).map(|(since, cause)| {
+        let selection = format_selection(&view.state, source);
         let advice = if source.has_lost_snapshot() {
             format!(
-                "Put the deleted files back, or give them up with `swarm backup forget {selection}`. \
-                 Then run `swarm backup verify {name}`, after another backup if the newest is lost"
+                "Put the deleted files back, or give them up with \
+                 `swarm backup forget {selection}`. Then run `swarm backup verify {name}`, after \
+                 another backup if the newest is lost"
             )
         } else if source.is_retired {
             format!(
