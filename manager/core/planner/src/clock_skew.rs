@@ -65,8 +65,15 @@ pub(crate) fn correct_timestamps(
 
 /// Returns the latest reading of a leader's clock in the task. Ignores deadlines and the agent's
 /// clock.
+///
+/// `updated_at` does not suffice: the next leader may store a report before its planner has run.
 pub(crate) fn task_written_at(task: &Task) -> Timestamp {
-    task.created_at.max(task.updated_at).max(task.running_since.unwrap_or_default())
+    let events = [task.running_since, task.latest_crash_time(), task.latest_health_time()];
+    let failures = task.failures.iter().map(|failure| failure.at);
+    let readings =
+        events.into_iter().flatten().chain(failures).chain(task.restarts.iter().copied());
+
+    readings.fold(task.created_at.max(task.updated_at), Timestamp::max)
 }
 
 pub(crate) fn rollout_written_at(rollout: &Rollout) -> Timestamp {

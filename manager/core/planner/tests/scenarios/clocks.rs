@@ -26,6 +26,20 @@ fn clock_skew_does_not_extend_a_restart_delay() {
 }
 
 #[test]
+fn the_times_of_a_crash_are_corrected_although_a_later_report_has_the_right_time() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    world.set_clock_back(-TWO_HOURS);
+    world.report_crash("web.1");
+
+    world.set_clock_back(TWO_HOURS);
+    world.report_healed("web.1");
+    world.planner = Planner::new(&world.state);
+    world.settle();
+
+    assert!(world.newest("web.1").last_crash_at().is_some_and(|at| at <= world.now));
+}
+
+#[test]
 fn an_update_keeps_its_delay_when_the_clock_is_set_back() {
     let delay = |spec: &mut ServiceSpec| {
         spec.update_config =

@@ -107,6 +107,15 @@ impl Task {
         }
     }
 
+    /// Returns the latest of the times that [`Self::correct_crash_times`] corrects.
+    #[must_use]
+    pub fn latest_crash_time(&self) -> Option<Timestamp> {
+        let of_crashes = self.crash_times.iter().flat_map(|times| {
+            [Some(times.first_at), Some(times.last_at), times.ran_since, times.resumed_at]
+        });
+        of_crashes.flatten().chain(self.late_failures.iter().copied()).max()
+    }
+
     /// Corrects the times of the crashes, after a leader with a fast clock has written them.
     pub fn correct_crash_times(&mut self, correct: impl Fn(Timestamp) -> Timestamp) {
         for at in &mut self.late_failures {

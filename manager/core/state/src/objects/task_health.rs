@@ -111,6 +111,13 @@ impl Task {
         }
     }
 
+    /// Returns the latest of the times that [`Self::correct_health_times`] corrects.
+    #[must_use]
+    pub fn latest_health_time(&self) -> Option<Timestamp> {
+        let times = self.health_times.as_ref()?;
+        times.first_passed_at.max(Some(times.changed_at))
+    }
+
     /// Corrects the times of the health, after a leader with a fast clock has written them.
     pub fn correct_health_times(&mut self, correct: impl Fn(Timestamp) -> Timestamp) {
         let Some(times) = &mut self.health_times else { return };
