@@ -48,6 +48,13 @@ impl OpenRepository {
             return Ok(());
         }
 
+        if self.location.is_read_only {
+            return Err(damaged(
+                "the key file that restic needs is missing; a verification outside a rehearsal \
+                 adds it",
+            ));
+        }
+
         self.check_key_file_count(count + 1)?;
         self.add_key_file()
     }

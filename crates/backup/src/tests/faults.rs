@@ -143,6 +143,17 @@ fn the_verification_rejects_the_key_file_of_another_repository_and_adds_a_missin
 }
 
 #[test]
+fn a_rehearsal_names_the_missing_key_file_that_it_cannot_add() {
+    let mut fixture = Fixture::new();
+    fixture.save_file(b"data");
+    fs::remove_dir_all(fixture.path("target/volumes/db/keys")).unwrap();
+
+    fixture.location.is_read_only = true;
+
+    assert_fails(fixture.run(Operation::Verify(None)), "key file that restic needs is missing");
+}
+
+#[test]
 fn a_read_error_leaves_no_snapshot() {
     let fixture = Fixture::new();
     let unreadable = fs::File::open(fixture.path("volume")).unwrap();
