@@ -156,12 +156,14 @@ pub(crate) async fn world_with(timing: Timing) -> World {
         Object::Spec(Arc::new(spec)),
     ];
     put(&store, Actor::Operator, objects).await;
+
     let link = Arc::new(LoopbackLink::default());
     let is_disk_full = Arc::new(AtomicBool::new(false));
     let durable_index = Arc::new(AtomicU64::new(u64::MAX));
     let storage = history_storage(Arc::clone(&is_disk_full), Arc::clone(&durable_index));
     let dispatcher = Dispatcher::start(store.clone(), Arc::clone(&link) as Arc<_>, timing, storage);
     assert!(link.dispatcher.set(dispatcher.clone()).is_ok());
+
     World {
         store,
         log,
