@@ -3,19 +3,13 @@
 //! it.
 
 use crate::{
-    blocking::run_blocking,
-    chain,
-    executor::docker::{WritableMount, check_containers, check_parents, list_writable_mounts},
+    executor::docker::{WritableMount, check_containers, check_parents},
     network::NetworkConfig,
 };
-use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
-use swarm_engine::{Engine, EngineError};
+use std::{collections::BTreeSet, path::Path};
 use swarm_types::{Finding, access::GrantKind};
-use tokio::{sync::Mutex, time::timeout};
 
-const CHECK: &str = "binds";
-/// Shorter than the time for which a manager waits for the findings.
-const TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const CHECK: &str = "binds";
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GrantedBind {
@@ -43,47 +37,9 @@ pub(super) fn list_granted_binds(config: &NetworkConfig) -> BTreeSet<GrantedBind
     binds
 }
 
-#[derive(Default)]
-pub(super) struct BindCheck {
-    /// A network file system that hangs then blocks one thread, and not one for each run.
-    running: Arc<Mutex<()>>,
-}
-
-impl BindCheck {
-    pub(super) async fn run(&self, engine: &Engine, binds: BTreeSet<GrantedBind>) -> Vec<Finding> {
-        if binds.is_empty() {
-            return Vec::new();
-        }
-
-        let cause = match timeout(TIMEOUT, self.observe(engine, binds)).await {
-            Ok(Ok(findings)) => return findings,
-            Ok(Err(error)) => chain(&error),
-            Err(_) => "the engine or a file system does not respond".to_owned(),
-        };
-        let message = format!("could not check the granted binds: {cause}");
-        vec![Finding::warning(CHECK, message, "Check dockerd and the network file systems")]
-    }
-
-    async fn observe(
-        &self,
-        engine: &Engine,
-        binds: BTreeSet<GrantedBind>,
-    ) -> Result<Vec<Finding>, EngineError> {
-        let mounts = list_writable_mounts(engine).await?;
-        let turn = Arc::clone(&self.running).lock_owned().await;
-
-        let findings: Vec<Finding> = run_blocking(move || {
-            let _turn = turn;
-            binds.iter().filter_map(|bind| check_bind(bind, &mounts)).collect()
-        })
-        .await;
-        Ok(findings)
-    }
-}
-
 /// Blocks.
 #[expect(clippy::disallowed_methods, reason = "this only observes a path, and opens no file")]
-fn check_bind(bind: &GrantedBind, mounts: &[WritableMount]) -> Option<Finding> {
+pub(super) fn check_bind(bind: &GrantedBind, mounts: &[WritableMount]) -> Option<Finding> {
     let GrantedBind { stack, path, is_protected } = bind;
 
     // A grant holds for all nodes, and the data may be on another one.

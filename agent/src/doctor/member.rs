@@ -2,11 +2,11 @@
 //! results.
 
 use super::{
-    binds::{BindCheck, list_granted_binds},
     docker_swarm::check_vni_rules,
     host::{HostChecks, check_data_path_address},
     managers::ManagerChecks,
     monitor::{PathMonitor, ROUND},
+    mounts::{MountChecks, WatchedMounts},
     path_mtu::PathMtus,
     paths::{
         NamedPaths, PeerPath, ReplySizes, Transport, check_avoidance, check_transport,
@@ -55,7 +55,7 @@ pub(crate) struct MemberChecks {
     networks: Networks,
     config: watch::Receiver<NetworkConfig>,
     prober: Prober,
-    binds: BindCheck,
+    mounts: MountChecks,
     failed_paths: watch::Sender<NamedPaths>,
 }
 
@@ -72,7 +72,7 @@ impl MemberChecks {
             host,
             managers,
             prober: Prober::new(networks.prefix),
-            binds: BindCheck::default(),
+            mounts: MountChecks::default(),
             networks,
             config,
             failed_paths: watch::Sender::default(),
@@ -204,11 +204,11 @@ impl MemberChecks {
             findings
         };
         let former = self.host.check_former_tasks(Some(self.node_id));
-        let granted = list_granted_binds(&self.config.borrow());
-        let (host, former, binds, rules, managers, data_path, avoided) = tokio::join!(
+        let watched = WatchedMounts::of(&self.config.borrow());
+        let (host, former, mounts, rules, managers, data_path, avoided) = tokio::join!(
             self.host.check(),
             former,
-            self.binds.run(&self.host.engine, granted),
+            self.mounts.run(&self.host.engine, watched),
             check_vni_rules(self.networks.view()),
             self.managers.check_ports(self.node_id),
             data_path,
@@ -218,7 +218,7 @@ impl MemberChecks {
         [
             host,
             Vec::from_iter(former),
-            binds,
+            mounts,
             rules,
             self.managers.check_session(),
             self.managers.check_manager_copies(),

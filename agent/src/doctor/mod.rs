@@ -18,11 +18,13 @@ mod host;
 mod managers;
 mod member;
 mod monitor;
+mod mounts;
 mod path_mtu;
 mod paths;
 mod prober;
 mod published_ports;
 mod subnets;
+mod writers;
 
 pub(crate) use managers::ManagerChecks;
 pub(crate) use member::MemberChecks;

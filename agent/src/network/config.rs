@@ -7,7 +7,9 @@ use std::{
     sync::Arc,
 };
 use swarm_protocol::{AgentView, AssignedTask, Generation, NetworkView};
-use swarm_types::{NetworkId, NodeId, TaskId, TaskState, deploy::COMPOSE_LABEL};
+use swarm_types::{
+    NetworkId, NodeId, TaskId, TaskState, claims::ClaimedCopy, deploy::COMPOSE_LABEL,
+};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(
@@ -37,6 +39,8 @@ pub struct MemberConfig {
     pub name_servers: BTreeMap<TaskId, Vec<IpAddr>>,
     /// The tasks that were deployed with `--compose`.
     pub compose_tasks: BTreeSet<TaskId>,
+    /// The data that the cluster has recorded on this node. Only the doctor reads it.
+    pub claims: Arc<[ClaimedCopy]>,
 }
 
 impl NetworkConfig {
@@ -82,6 +86,7 @@ impl MemberConfig {
             view: view.networks.clone(),
             name_servers: name_servers.collect(),
             compose_tasks: of_compose.map(|task| task.id).collect(),
+            claims: Arc::clone(&view.claims),
         }
     }
 
@@ -89,5 +94,6 @@ impl MemberConfig {
     pub(crate) fn update_networks(&mut self, view: &AgentView) {
         self.generation = view.generation;
         self.view = view.networks.clone();
+        self.claims = Arc::clone(&view.claims);
     }
 }

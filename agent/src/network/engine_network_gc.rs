@@ -455,6 +455,7 @@ mod tests {
             view: NetworkView::default(),
             name_servers: BTreeMap::new(),
             compose_tasks: BTreeSet::new(),
+            claims: [].into(),
         };
         for step in [NetworkConfig::Unknown, NetworkConfig::Member(member)] {
             config.send_replace(step);

@@ -61,6 +61,7 @@ const CHECKS: &[Check<Cluster>] = &[
         "a stack takes the databases that Compose has left on a node",
         compose_data::stack_takes_the_data_of_compose,
     ),
+    ("the doctor reports a later writer of that data", compose_data::doctor_reports_a_later_writer),
     (
         "another folder, a rollback and a drain keep those databases",
         compose_data::later_commands_keep_the_data,

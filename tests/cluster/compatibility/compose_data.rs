@@ -4,7 +4,7 @@
 use super::compose_app::run_script;
 use anyhow::{Result, ensure};
 use serde_json::json;
-use swarm_testkit::Cluster;
+use swarm_testkit::{Cluster, SLEEP};
 use swarm_tests::postgres::{POSTGRES, query};
 use swarm_tests::services::{swarm_stdout, wait_for_no_containers};
 use swarm_tests::{LONG_TIMEOUT, walkthrough::load_image};
@@ -40,6 +40,27 @@ pub(super) fn stack_takes_the_data_of_compose(cluster: &Cluster) -> Result<()> {
     compose("docker-compose stop")?;
     expect(cluster, "/srv/clone/books", "--compose", 0, "uses the existing volume books_data")?;
     expect_rows(cluster)
+}
+
+/// The second writer runs no database, so the later checks find the rows intact.
+pub(super) fn doctor_reports_a_later_writer(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(DATA_HOST);
+    let diagnose = || anyhow::Ok(cluster.swarm(1, &["doctor"])?.stdout);
+    ensure!(!diagnose()?.contains(": writers: "));
+    host.sh("ln -s books/db /srv/link")?.ok()?;
+
+    let mounts = ["--volume=books_data:/named", "--volume=/srv/link:/bound"];
+    host.docker(&["run", "--detach", "--name=stray", mounts[0], mounts[1], SLEEP])?.ok()?;
+    let findings = diagnose()?;
+    host.docker(&["rm", "--force", "stray"])?.ok()?;
+
+    for expected in [
+        "writer of books_data, and the container stray also writes it",
+        "writer of /srv/books/db, and the container stray also writes it as /srv/link",
+    ] {
+        ensure!(findings.contains(expected), "{findings}");
+    }
+    Ok(())
 }
 
 pub(super) fn later_commands_keep_the_data(cluster: &Cluster) -> Result<()> {

@@ -24,12 +24,12 @@ mod restricted;
 mod standalone;
 mod stop_origin;
 mod task_command;
+mod writable_mounts;
 
 pub(crate) use images::PullMetrics;
 pub(crate) use mounts::files::TaskFiles;
-pub(crate) use restricted::{
-    WritableMount, check_containers, check_parents, list_writable_mounts, recheck_binds,
-};
+pub(crate) use restricted::{check_containers, check_parents, recheck_binds};
+pub(crate) use writable_mounts::{WritableMount, list_writable_mounts};
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerId, Executor, ExecutorError,

@@ -83,6 +83,7 @@ fn member(tables: Vec<NetworkTable>, name_servers: &[(u8, &str)]) -> MemberConfi
         tasks: Arc::default(),
         task_networks: [].into(),
         compose_tasks: [].into(),
+        claims: [].into(),
         node: node(1),
         generation: Generation::of(1),
         view: NetworkView { tables, ..NetworkView::default() },

@@ -174,6 +174,7 @@ mod tests {
                 role,
                 condition: stored,
                 is_protected: true,
+                is_exclusive: false,
             };
             let expected = CopyVerdict { condition, new_marker: marker(new_marker) };
             assert_eq!(judge_copy(&claim, observed, false), expected, "{claim:?} {observed:?}");

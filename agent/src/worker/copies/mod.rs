@@ -112,6 +112,7 @@ impl NodeCopies {
             role: CopyRole::Current,
             condition: CopyCondition::Unchecked,
             is_protected: false,
+            is_exclusive: false,
         })
     }
 }

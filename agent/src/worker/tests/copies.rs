@@ -24,6 +24,7 @@ async fn assign(fixture: &mut Fixture, condition: CopyCondition, tasks: &[Assign
         role: CopyRole::Current,
         condition,
         is_protected: true,
+        is_exclusive: false,
     };
     fixture.generation += 1;
     let empty = Assignment::empty(None, Generation::of(fixture.generation));

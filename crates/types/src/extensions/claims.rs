@@ -4,7 +4,10 @@
 //! Invariant: no other code decides from a mount whether a task may move, run twice or lose its
 //! files.
 
-use crate::{Labels, Mount, MountType, ServiceSpec, TaskSpec, Timestamp};
+use crate::{
+    Labels, Mount, MountType, ServiceSpec, TaskSpec, Timestamp,
+    volumes::{VolumeWriters, writers_label},
+};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -110,6 +113,20 @@ impl<'a> DataClaim<'a> {
     #[must_use]
     pub fn writes(self) -> bool {
         !self.mount.read_only
+    }
+
+    /// Whether `spec` writes the data, and does not say that containers outside the swarm may do so
+    /// too.
+    #[must_use]
+    pub fn is_exclusive(self, spec: &ServiceSpec) -> bool {
+        let allows_many = writers_label(&spec.labels) == Some(VolumeWriters::Many);
+        let is_shared = declared_targets(&spec.labels, SHARED_LABEL)
+            .any(|target| target == Path::new(&self.mount.target));
+        // A log shipper on each node binds `/var/log`, or a backup tool binds `/`.
+        let is_of_host =
+            self.storage == Storage::Bind && (spec.mode.is_global() || self.source() == "/");
+
+        self.writes() && !allows_many && !is_shared && !is_of_host
     }
 
     /// Whether the data stays on one node after the task.
@@ -229,6 +246,10 @@ pub struct ClaimedCopy {
     pub condition: CopyCondition,
     /// Whether the node's sockets keep the volume from a prune and from a removal.
     pub is_protected: bool,
+    /// Whether a sticky service has an [exclusive](DataClaim::is_exclusive) claim. The node's doctor
+    /// then reports a writer that the managers cannot see.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_exclusive: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

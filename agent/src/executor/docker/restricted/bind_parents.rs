@@ -10,42 +10,12 @@
 )]
 
 use super::binds::{ResolvedPath, WRITABLE_BY_GROUP_OR_OTHERS};
-use std::{
-    fs::Metadata,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-};
-use swarm_engine::{ContainerListing, Engine, EngineError};
+use crate::executor::docker::WritableMount;
+use std::{fs::Metadata, os::unix::fs::MetadataExt as _, path::Path};
 use swarm_files::ignore_not_found;
 use swarm_protocol::restriction::SYSTEM_DIRS;
 
 const STICKY: u32 = 0o1000;
-
-/// A path of the host that a running container can write to.
-pub(crate) struct WritableMount {
-    /// The short id.
-    container: String,
-    source: PathBuf,
-}
-
-pub(crate) async fn list_writable_mounts(
-    engine: &Engine,
-) -> Result<Vec<WritableMount>, EngineError> {
-    let containers = engine.list_containers(ContainerListing::Running, &[]).await?;
-
-    let mut writable = Vec::new();
-    for container in containers {
-        let id = container.id.unwrap_or_default();
-        for mount in container.mounts.into_iter().flatten() {
-            // A tmpfs has no source.
-            let source = PathBuf::from(mount.source.unwrap_or_default());
-            if mount.rw == Some(true) && source.is_absolute() {
-                writable.push(WritableMount { container: format!("{id:.12}"), source });
-            }
-        }
-    }
-    Ok(writable)
-}
 
 /// The error names the party that can replace a component, and the remedy. The source itself may
 /// have any owner and mode. Blocks.
@@ -178,7 +148,7 @@ mod tests {
         for (mounted, is_allowed) in
             [("srv", false), ("alias", false), ("srv/shop", true), ("team", true), ("/", true)]
         {
-            let mount = WritableMount { container: "c".into(), source: root.join(mounted) };
+            let mount = WritableMount { source: root.join(mounted), ..WritableMount::default() };
             let verdict = check_containers(&root.join("srv/shop"), &[mount]);
             assert_eq!(verdict.is_ok(), is_allowed, "{mounted}");
         }

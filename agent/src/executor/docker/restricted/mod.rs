@@ -12,9 +12,7 @@ mod mounts;
 pub(super) mod networks;
 mod settings;
 
-pub(crate) use bind_parents::{
-    WritableMount, check_containers, check_parents, list_writable_mounts,
-};
+pub(crate) use bind_parents::{check_containers, check_parents};
 pub(crate) use mounts::recheck_binds;
 
 use super::image_settings;

@@ -66,6 +66,7 @@ impl FakeManagers {
             view,
             name_servers: BTreeMap::new(),
             compose_tasks: [].into(),
+            claims: [].into(),
         };
         self.config.send_replace(NetworkConfig::Member(member));
     }

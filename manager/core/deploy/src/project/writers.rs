@@ -9,14 +9,14 @@ use super::{
     mounts::bound_path,
     taken_volumes::{list_other_writers, may_share_node},
 };
-use std::{collections::BTreeSet, path::Path};
+use std::collections::BTreeSet;
 use swarm_types::{
     NodeId, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
-    claims::{DataClaim, SHARED_LABEL, Storage, declared_targets},
+    claims::{DataClaim, SHARED_LABEL, Storage},
     deploy::{StackSpec, tied_node},
     sidecar::primary_name,
-    volumes::{VolumeWriters, WRITERS_LABEL, writers_label},
+    volumes::WRITERS_LABEL,
 };
 
 /// Covers only the data that the stack begins to write. `stack` has its labels and its ties.
@@ -186,18 +186,9 @@ fn advise_sharing(claim: DataClaim<'_>, host: &str) -> String {
 /// Returns the claim by which the service writes `source`, unless its spec says that others do so
 /// too.
 fn find_exclusive_claim<'a>(spec: &'a ServiceSpec, source: &str) -> Option<DataClaim<'a>> {
-    if writers_label(&spec.labels) == Some(VolumeWriters::Many) {
-        return None;
-    }
-
     written_claims(spec).find(|claim| {
         let is_same_data = claim.source() == source || bound_path(claim.mount) == Some(source);
-        let is_shared = declared_targets(&spec.labels, SHARED_LABEL)
-            .any(|target| target == Path::new(&claim.mount.target));
-        // A log shipper on each node binds `/var/log`, or a backup tool binds `/`.
-        let is_of_host = claim.storage == Storage::Bind && (spec.mode.is_global() || source == "/");
-
-        is_same_data && !is_shared && !is_of_host
+        is_same_data && claim.is_exclusive(spec)
     })
 }
 

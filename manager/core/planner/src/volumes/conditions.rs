@@ -5,7 +5,7 @@
 //! the next task waits. After `stack rm`, the same report deletes the copy unless it is sticky.
 
 use super::{
-    mounts::{accepts_loss, own_data, owner_of, slot_data},
+    mounts::{accepts_loss, is_sticky, own_data, owner_of, slot_claims, slot_data},
     records::VolumeRecords,
     replaced_copies::record_unknown_move,
 };
@@ -38,14 +38,20 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
         let is_protected = has_user || awaits_first_user || volume.move_id.is_some();
 
         let mut add = |node, role, recorded_at, condition| {
-            let is_newer = volume.copies.get(&node).is_some_and(VolumeCopy::is_newer);
+            let copy = volume.copies.get(&node);
+            let is_newer = copy.is_some_and(VolumeCopy::is_newer);
             let is_protected = (is_protected || is_newer) && condition != CopyCondition::Exempt;
+            let is_exclusive = role == CopyRole::Current
+                && condition != CopyCondition::Exempt
+                && copy.is_some_and(|copy| has_exclusive_claim(state, &volume.name, copy));
+
             by_node.entry(node).or_default().push(ClaimedCopy {
                 name: volume.name.clone(),
                 recorded_at,
                 role,
                 condition,
                 is_protected,
+                is_exclusive,
             });
         };
 
@@ -82,6 +88,25 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     }
 
     by_node
+}
+
+/// Without the label for sticky volumes, a service behaves as in Docker, which allows any writer.
+fn has_exclusive_claim(state: &State, name: &str, copy: &VolumeCopy) -> bool {
+    for (service, slots) in &copy.slots {
+        let Some(service) = state.service_named(service) else { continue };
+        let spec = &service.current.spec;
+        if !is_sticky(state, spec) {
+            continue;
+        }
+
+        let mut claims =
+            slots.iter().flat_map(|&slot| slot_claims(state, service.current.template, slot));
+        if claims.any(|(claimed, claim)| claimed == name && claim.is_exclusive(spec)) {
+            return true;
+        }
+    }
+
+    false
 }
 
 /// Returns the node that has joined last under each host name.

@@ -2,7 +2,10 @@
 
 use super::*;
 use swarm_planner::orchestrator::restart_permit;
-use swarm_types::claims::{CopyCondition, CopyReport, DISPOSABLE_LABEL, SHARED_LABEL};
+use swarm_types::{
+    claims::{CopyCondition, CopyReport, DISPOSABLE_LABEL, SHARED_LABEL},
+    volumes::WRITERS_LABEL,
+};
 
 fn bind(source: &str) -> impl FnOnce(&mut ServiceSpec) {
     let mount = Mount {
@@ -521,4 +524,23 @@ fn an_update_names_a_dropped_mount_and_a_first_start_that_it_interrupts() {
         forecast.data_warnings[0].1,
         "the new tasks no longer mount /srv, whose data stays on node n2"
     );
+}
+
+#[test]
+fn a_node_watches_for_other_writers_only_where_a_sticky_service_allows_none() {
+    for (labels, is_exclusive) in [
+        (vec![], false),
+        (vec![(STICKY_LABEL, "true")], true),
+        (vec![(STICKY_LABEL, "true"), (WRITERS_LABEL, "many")], false),
+    ] {
+        let add_labels = |spec: &mut ServiceSpec| {
+            labels.iter().for_each(|(name, value)| label(name, value)(spec));
+        };
+        let world = World::with_nodes(1).service_with("db", 1, both(bind("/srv"), add_labels));
+
+        let world = world.settled();
+
+        let claims = &claimed_copies(&world.state)[&world.node_id("n1")];
+        assert_eq!(claims[0].is_exclusive, is_exclusive, "{labels:?}");
+    }
 }
