@@ -39,9 +39,22 @@ pub(super) struct RoleProbe {
 
 struct ProbeLoop {
     task: ProbedTask,
-    role_rx: watch::Receiver<ProbedRole>,
+    result_rx: watch::Receiver<ProbeResult>,
     /// Dropping it ends the loop.
     _running: JoinSet<()>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct ProbeResult {
+    role: ProbedRole,
+    /// Set for a primary. After an edit of the label, it may be the checksum of the former probe.
+    passed_probe: Option<u32>,
+}
+
+impl ProbeResult {
+    fn without_pass(role: ProbedRole) -> Self {
+        Self { role, passed_probe: None }
+    }
 }
 
 impl RoleProbe {
@@ -52,19 +65,26 @@ impl RoleProbe {
     }
 
     pub(super) fn claimed_role(&self) -> Option<MemberRole> {
-        match self.role() {
+        match self.result().role {
             ProbedRole::Claimed(role) => Some(role),
             ProbedRole::Forgotten | ProbedRole::Silent => None,
         }
     }
 
-    /// Whether a report would withdraw a claim that may still hold.
-    pub(super) fn withholds_report(&self) -> bool {
-        self.role() == ProbedRole::Forgotten
+    pub(super) fn passed_probe(&self) -> Option<u32> {
+        self.result().passed_probe
     }
 
-    fn role(&self) -> ProbedRole {
-        self.active.as_ref().map_or(ProbedRole::Silent, |active| *active.role_rx.borrow())
+    /// Whether a report would withdraw a claim that may still hold.
+    pub(super) fn withholds_report(&self) -> bool {
+        self.result().role == ProbedRole::Forgotten
+    }
+
+    fn result(&self) -> ProbeResult {
+        match &self.active {
+            Some(active) => *active.result_rx.borrow(),
+            None => ProbeResult::without_pass(ProbedRole::Silent),
+        }
     }
 
     /// Starts, replaces or ends the loop. Must follow each change of the assignment or the status.
@@ -85,17 +105,19 @@ impl RoleProbe {
             return;
         };
 
-        let role = match &self.active {
+        let result = match &self.active {
             Some(active) if active.task == task => return,
             // An edit of the label cuts no client off.
-            Some(active) if active.task.pid == task.pid => self.role(),
-            _ => std::mem::replace(&mut self.initial, ProbedRole::Silent),
+            Some(active) if active.task.pid == task.pid => self.result(),
+            _ => {
+                ProbeResult::without_pass(std::mem::replace(&mut self.initial, ProbedRole::Silent))
+            }
         };
 
-        let (role_tx, role_rx) = watch::channel(role);
+        let (result_tx, result_rx) = watch::channel(result);
         let mut running = JoinSet::new();
-        running.spawn(repeat_probe(task.clone(), role_tx, running_rx, context.clone()));
-        self.active = Some(Box::new(ProbeLoop { task, role_rx, _running: running }));
+        running.spawn(repeat_probe(task.clone(), result_tx, running_rx, context.clone()));
+        self.active = Some(Box::new(ProbeLoop { task, result_rx, _running: running }));
     }
 }
 
@@ -116,11 +138,11 @@ fn describe_run(task: &AssignedTask, status: &TaskStatus) -> Option<ProbedTask> 
 
 async fn repeat_probe(
     task: ProbedTask,
-    role_tx: watch::Sender<ProbedRole>,
+    result_tx: watch::Sender<ProbeResult>,
     running_rx: watch::Receiver<Option<RunningStatus>>,
     context: ActorContext,
 ) {
-    let mut judge = RoleJudge::new(*role_tx.borrow());
+    let mut judge = RoleJudge::new(result_tx.borrow().role);
     let mut outcomes = context.executor.probe(&task);
     let mut previous = ProbeOutcome::Skipped;
 
@@ -133,8 +155,17 @@ async fn repeat_probe(
 
         let health = running_rx.borrow().as_ref().map(|running| running.health);
         let role = judge.record(&outcome, health == Some(Health::Starting), Instant::now());
-        if send_if_changed(&role_tx, role) {
-            tracing::info!(task = %task.id, ?role, "the probe has found a new role");
+        let passed_probe = match (role, &outcome) {
+            (ProbedRole::Claimed(MemberRole::Primary), ProbeOutcome::Passed) => {
+                Some(task.probe.checksum())
+            }
+            // The claim outlasts one failure, and a short silence.
+            (ProbedRole::Claimed(MemberRole::Primary), _) => result_tx.borrow().passed_probe,
+            _ => None,
+        };
+
+        if send_if_changed(&result_tx, ProbeResult { role, passed_probe }) {
+            tracing::info!(task = %task.id, ?role, "the probe has a new result");
             if context.reports.send(Report::RoleChanged(task.id)).await.is_err() {
                 return; // The reconciler has exited.
             }

@@ -119,6 +119,7 @@ impl TaskEntry {
             container.has_exited |= self.exited_pid == Some(container.pid);
         }
         status.claimed_role = self.probe.claimed_role();
+        status.passed_probe = self.probe.passed_probe();
 
         // The clock may have been set back since the stored report. An exit keeps its time, by
         // which the managers confirm it.
@@ -159,7 +160,10 @@ impl TaskEntry {
         self.probe.update(assigned, &status, self.running_tx.subscribe(), context);
 
         match assigned.and_then(|task| task.probe.as_ref()) {
-            Some(probe) => probe.recorded_role != self.probe.claimed_role(),
+            Some(probe) => {
+                probe.recorded_role != self.probe.claimed_role()
+                    || probe.recorded_pass != self.probe.passed_probe()
+            }
             None => was_withheld || status.claimed_role.is_some(),
         }
     }

@@ -10,8 +10,15 @@ use swarm_types::members::{
 
 fn probed(line: &str, recorded_role: Option<MemberRole>) -> AssignedTask {
     let probe = PrimaryProbe::Command(line.to_owned());
-    let assigned = AssignedProbe { probe, plain_volumes: Default::default(), recorded_role };
+    let recorded_pass = if recorded_role == Some(Primary) { Some(checksum("ask")) } else { None };
+
+    let assigned =
+        AssignedProbe { probe, plain_volumes: Default::default(), recorded_role, recorded_pass };
     AssignedTask { probe: Some(Box::new(assigned)), ..task(1) }
+}
+
+fn checksum(line: &str) -> u32 {
+    PrimaryProbe::Command(line.to_owned()).checksum()
 }
 
 impl Fixture {
@@ -64,4 +71,15 @@ async fn neither_a_new_probe_nor_a_new_agent_withdraws_a_claim() {
         assert!(fixture.roles_after(ProbeOutcome::Skipped).await.is_empty());
         assert_eq!(fixture.roles_after(ProbeOutcome::Passed).await, [Some(Primary)]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_pass_of_a_new_probe_is_reported() {
+    let mut fixture = Fixture::with_claim().await;
+
+    fixture.assign(&[probed("new", Some(Primary))]).await;
+    fixture.settle().await;
+
+    let reports = fixture.worker.unreported().await;
+    assert_eq!(reports[0].status.passed_probe, Some(checksum("new")));
 }

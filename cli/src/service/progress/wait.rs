@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use swarm_types::{
     Node, NodeState, Service, Task, TaskId, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
-    members::{MemberSettings, PRIMARY_LABEL},
+    members::{MemberSettings, PRIMARY_LABEL, PrimaryProbe},
     sidecar::is_sidecar,
     status_text::{reword_update_message, task_in_update_message},
 };
@@ -36,8 +36,6 @@ const FAILURES_MAX: u64 = 3;
 const GROUP_FAILURES_MAX: u64 = 12;
 /// In this time an agent clears the error of an earlier reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// In this time the agents report the first results of a new `swarm.primary`.
-const NEW_PROBE_DELAY: Duration = Duration::from_secs(3);
 /// The doctor allows an election the same time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const LOG_LINES: usize = 10;
@@ -203,13 +201,8 @@ impl<'a> ServiceWait<'a> {
         let path = format!("/services/{}", escape(self.name));
         let service: Service = outlast_outage(async || api.get(&path).await).await?;
 
-        // The claim under the previous probe stands until the new one has failed twice, and the
-        // API does not tell the two apart.
-        let probe = service.spec.labels.get(PRIMARY_LABEL);
-        let previous = service.previous_spec.as_ref().and_then(|old| old.labels.get(PRIMARY_LABEL));
-        if previous.is_some() && previous != probe {
-            tokio::time::sleep(NEW_PROBE_DELAY).await;
-        }
+        // Another client may have removed the label meanwhile.
+        let Some(probe) = PrimaryProbe::from_label(&service.spec.labels) else { return Ok(()) };
 
         let mut filters = Filters::default();
         filters.add("service", service.id.as_str());
@@ -218,7 +211,7 @@ impl<'a> ServiceWait<'a> {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         while Instant::now() < deadline {
             let tasks: Vec<Task> = outlast_outage(async || api.get(&path).await).await?;
-            if tasks.iter().any(|task| task.is_primary) {
+            if tasks.iter().any(|task| task.is_primary && probe.has_passed(&task.status)) {
                 return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -463,6 +463,8 @@ pub struct AssignedProbe {
     /// The role in the stored status. A late report of an earlier session may have overwritten the
     /// current one, which the agent then repeats.
     pub recorded_role: Option<MemberRole>,
+    /// The `passed_probe` of the stored status, for the same reason.
+    pub recorded_pass: Option<u32>,
 }
 
 /// Orders the containers that wait for a busy engine.

@@ -84,6 +84,24 @@ impl PrimaryProbe {
         Self::parse(labels.get(PRIMARY_LABEL)?)
     }
 
+    /// Identifies the probe in the status of a task, which has no room for a whole command. Stored
+    /// states hold the result, so it must never change.
+    #[must_use]
+    pub fn checksum(&self) -> u32 {
+        let text = match self {
+            Self::Http { port, path } => format!("http:{port}{path}"),
+            Self::Command(line) => format!("cmd:{line}"),
+        };
+        crc32fast::hash(text.as_bytes())
+    }
+
+    /// Whether the claim in `status` comes from this probe. After an edit of the label, a claim
+    /// under the former probe stands until the new one has passed or failed.
+    #[must_use]
+    pub fn has_passed(&self, status: &crate::TaskStatus) -> bool {
+        status.passed_probe == Some(self.checksum())
+    }
+
     pub(super) fn parse(value: &str) -> Option<Self> {
         if value.len() > PROBE_BYTES_MAX || value.contains('\0') {
             return None;

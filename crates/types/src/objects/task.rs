@@ -150,6 +150,10 @@ pub struct TaskStatus {
     /// is only a claim, which the managers judge. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimed_role: Option<MemberRole>,
+    /// The checksum of the probe that has given the task the role `Primary`. Docker does not have
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed_probe: Option<u32>,
     /// Set while a task with `swarm.unhealthy=keep` does not pass its health check. Such a task has
     /// the stored state `running` from its start. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]

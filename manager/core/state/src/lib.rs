@@ -75,8 +75,8 @@ pub use collections::id_map::{IdHasher, IdMap};
 pub use objects::*;
 pub use payloads::{CurrentVersion, PayloadVersion, VersionContent};
 pub use primary::{
-    find_claimants, find_primary, find_unconfirmed_primary, has_primary, is_primary,
-    plan_stale_claims,
+    find_claimants, find_primary, find_unconfirmed_primary, has_primary, has_probed_primary,
+    is_primary, plan_stale_claims,
 };
 pub use relocation::RebalanceMove;
 pub use requirement::{Feature, NewerState, Requirement};

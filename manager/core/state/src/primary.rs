@@ -61,6 +61,14 @@ pub fn has_primary(state: &State, service: &Service) -> bool {
         && state.tasks_of_service(service.id).any(|task| has_valid_claim(state, task))
 }
 
+/// Whether the primary has passed the probe that the service has now. A claim under the former
+/// probe keeps the name for some seconds, and proves nothing about an edit of the label.
+#[must_use]
+pub fn has_probed_primary(state: &State, service: &Service) -> bool {
+    let Some(probe) = service.primary_probe() else { return false };
+    find_primary(state, service).is_some_and(|task| probe.has_passed(&task.status))
+}
+
 /// Returns the task on a node that is down which keeps the name of a service without a primary.
 #[must_use]
 pub fn find_unconfirmed_primary<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Task>> {

@@ -474,6 +474,7 @@ fn assigned_probe(state: &State, task: &Task) -> Option<Box<AssignedProbe>> {
         probe,
         plain_volumes: proof.plain_volumes().clone(),
         recorded_role: task.status.claimed_role,
+        recorded_pass: task.status.passed_probe,
     }))
 }
 

@@ -47,8 +47,11 @@ pub(super) async fn settle(world: &World) {
                 reported.status.state = goal;
                 reported.status.timestamp = now;
                 // A service with `swarm.primary` is deployed only once it has one.
+                let service = reported.service_id.and_then(|id| state.service(id));
+                let probe = service.and_then(|service| service.primary_probe());
                 if reported.slot == 1 {
                     reported.status.claimed_role = Some(swarm_types::members::MemberRole::Primary);
+                    reported.status.passed_probe = probe.map(|probe| probe.checksum());
                 }
                 reported.running_since =
                     reported.running_since.or((goal == TaskState::Running).then_some(now));

@@ -9,7 +9,7 @@ use swarm_planner::{
     service_status::{job_size, replicas},
     specs::{is_up_to_date, parse_constraints},
 };
-use swarm_state::{Node, Service, State, Task, has_primary};
+use swarm_state::{Node, Service, State, Task, has_probed_primary};
 use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp, restart::RestartRules};
 
 /// A slot with this many failures is in a crash loop.
@@ -120,8 +120,9 @@ impl<'a> Observation<'a> {
         }
 
         let has_running_task = observation.ready > observation.completed;
-        observation.lacks_primary =
-            has_running_task && service.primary_probe().is_some() && !has_primary(state, service);
+        observation.lacks_primary = has_running_task
+            && service.primary_probe().is_some()
+            && !has_probed_primary(state, service);
         observation
     }
 

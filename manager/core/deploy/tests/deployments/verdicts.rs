@@ -2,7 +2,6 @@ use crate::world::World;
 use swarm_types::{
     NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{RollbackScope::*, ServicePhase},
-    members::MemberRole,
 };
 
 #[test]
@@ -381,7 +380,7 @@ fn a_failing_check_gates_the_dependents_and_the_verdict_and_stops_nothing() {
 #[test]
 fn the_verdict_waits_for_a_primary_and_the_dependents_do_not() {
     let mut world = World::new();
-    let claim = |status| TaskStatus { claimed_role: Some(MemberRole::Primary), ..status };
+    let claim = |status| swarm_fixtures::passing_probe("http:8008/primary", status);
 
     world
         .start("db=1 probed; cache=1 probed; init=1 job healthy:db; web=1 completed:init", Service);
@@ -392,6 +391,18 @@ fn the_verdict_waits_for_a_primary_and_the_dependents_do_not() {
     let mut elected = world.clone();
     elected.report_with("db", claim);
     assert_eq!(elected.finish(), "succeeded");
+
+    let verdict = world.finish();
+    assert!(verdict.ends_with("db: no task passes the probe of swarm.primary"), "{verdict}");
+}
+
+#[test]
+fn a_claim_under_the_former_probe_lets_no_deployment_succeed() {
+    let mut world = World::new();
+    world.start("db=1 probed", Service);
+    world.run_for(5);
+
+    world.report_with("db", |status| swarm_fixtures::passing_probe("cmd:former", status));
 
     let verdict = world.finish();
     assert!(verdict.ends_with("db: no task passes the probe of swarm.primary"), "{verdict}");

@@ -5,7 +5,7 @@
 use super::{operator::Refusal, pick};
 use crate::world::{World, label};
 use std::sync::Arc;
-use swarm_fixtures::{check_failing, check_passing, check_pending};
+use swarm_fixtures::{check_failing, check_passing, check_pending, passing_probe};
 use swarm_planner::predicates::{is_on_node, is_stop_final};
 use swarm_state::{Task, find_primary};
 use swarm_types::{
@@ -18,9 +18,10 @@ use swarm_types::{
 pub(super) const MEMBERS: &str = "shop_pg";
 pub(super) const MEMBER_SIDECAR: &str = "shop_pool";
 pub(super) const MEMBER_VOLUME: &str = "pgdata";
+const PROBE: &str = "http:8008/primary";
 pub(super) const MEMBER_LABELS: [(&str, &str); 5] = [
     (STICKY_LABEL, "true"),
-    (PRIMARY_LABEL, "http:8008/primary"),
+    (PRIMARY_LABEL, PROBE),
     (QUORUM_LABEL, "majority"),
     (UNHEALTHY_LABEL, "keep"),
     (PRE_STOP_LABEL, r#"[{"command":["hand-over"]}]"#),
@@ -90,10 +91,7 @@ pub(super) fn pass_checks(world: &mut World) {
 }
 
 fn promote(world: &mut World, replica: &Task) {
-    world.report_change(replica, |status| TaskStatus {
-        claimed_role: Some(MemberRole::Primary),
-        ..status
-    });
+    world.report_change(replica, |status| passing_probe(PROBE, status));
 
     let named = find_primary(&world.state, world.get(MEMBERS)).map(|task| task.id);
     assert_eq!(named, Some(replica.id), "the name does not follow a promotion");
