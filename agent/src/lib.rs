@@ -85,6 +85,7 @@ pub mod config;
 pub mod membership;
 
 mod blocking;
+mod container_root;
 mod disk;
 mod engine_error;
 pub mod helpers;

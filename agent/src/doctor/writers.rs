@@ -7,12 +7,14 @@
 //! task, or a second name of the data, such as a symbolic link. This check compares inodes, so it
 //! finds both, however the writer has started.
 
-use crate::{executor::docker::WritableMount, network::NetworkConfig};
+use crate::{
+    container_root::ContainerRoot, executor::docker::WritableMount, network::NetworkConfig,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    os::unix::fs::MetadataExt as _,
     path::Path,
 };
+use swarm_files::beneath::FileId;
 use swarm_types::{Finding, volumes::WRITERS_LABEL};
 
 pub(super) const CHECK: &str = "writers";
@@ -34,7 +36,7 @@ pub(super) fn check_writers(
 
     let mut by_files = BTreeMap::<_, Vec<_>>::new();
     for mount in mounts {
-        by_files.entry(FileIdentity::observe(&mount.source)).or_default().push(mount);
+        by_files.entry(FileIdentity::observe(mount)).or_default().push(mount);
     }
 
     by_files.values().filter_map(|writers| check_shared_files(exclusive_data, writers)).collect()
@@ -42,20 +44,24 @@ pub(super) fn check_writers(
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum FileIdentity<'a> {
-    Inode {
-        device: u64,
-        number: u64,
-    },
+    Inode(FileId),
     /// The agent cannot see the engine's files.
     Path(&'a Path),
 }
 
 impl<'a> FileIdentity<'a> {
     #[expect(clippy::disallowed_methods, reason = "this only observes a path, and opens no file")]
-    fn observe(path: &'a Path) -> Self {
-        match path.metadata() {
-            Ok(metadata) => Self::Inode { device: metadata.dev(), number: metadata.ino() },
-            Err(_) => Self::Path(path),
+    fn observe(mount: &'a WritableMount) -> Self {
+        if let Some(inside) = &mount.inside
+            && let Some(root) = ContainerRoot::open(&inside.container_id, inside.pid)
+            && let Some(mounted) = root.find_mounted(&inside.target)
+        {
+            return Self::Inode(mounted);
+        }
+
+        match mount.source.metadata() {
+            Ok(metadata) => Self::Inode(FileId::of(&metadata)),
+            Err(_) => Self::Path(&mount.source),
         }
     }
 }
@@ -100,6 +106,7 @@ mod tests {
             is_of_task,
             name: name.to_owned(),
             source: dir.path().join(name),
+            inside: None,
         };
 
         for (exclusive, other, is_reported) in [

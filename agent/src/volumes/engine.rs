@@ -4,11 +4,11 @@
 //! data.
 
 use super::backups::{command_output::CommandOutput, processes::FREEZER};
-use crate::{chain, task_labels::LABEL_TASK_ID, usage::UsageReader};
+use crate::{chain, container_root::ContainerRoot, task_labels::LABEL_TASK_ID, usage::UsageReader};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::Read,
     path::{Path, PathBuf},
     process::Command,
@@ -25,7 +25,7 @@ use swarm_types::{
     claims::is_bind_path,
     deploy::{ComposeMount, SurveyRequest},
 };
-use swarm_volumes::{Container, ContainerMounts, ContainerState, EngineVolume};
+use swarm_volumes::{ComposeContainers, Container, ContainerMounts, ContainerState, EngineVolume};
 use tokio::runtime::Handle;
 
 pub(super) struct VolumeHost {
@@ -40,6 +40,44 @@ impl VolumeHost {
         filters: &[(&str, &str)],
     ) -> Result<Vec<Value>, VolumeError> {
         wait_for(self.engine.list_containers(listing, filters).json_items())
+    }
+
+    /// Gives each bind of a running container the requested path that has its files now. The engine
+    /// lists the path that they had at the start.
+    fn follow_moved_binds(
+        &self,
+        listed: &mut Value,
+        paths: &RequestedPaths<'_>,
+    ) -> Result<(), VolumeError> {
+        let is_bind = |mount: &Value| mount["Type"] == "bind";
+        let has_bind = listed["Mounts"].as_array().is_some_and(|mounts| mounts.iter().any(is_bind));
+        let user = describe_user(listed);
+        if paths.sources.is_empty() || !has_bind || !user.is_running || user.is_task {
+            return Ok(());
+        }
+
+        let Some(root) = ContainerRoot::open(&user.id, self.fetch_pid(&user.id)?) else {
+            return Ok(());
+        };
+
+        let mounts = listed["Mounts"].as_array_mut().into_iter().flatten();
+        for mount in mounts.filter(|mount| is_bind(mount)) {
+            let target = Path::new(mount["Destination"].as_str().unwrap_or_default());
+            let Some(mounted) = root.find_mounted(target) else { continue };
+
+            let has_moved = mount["Source"].as_str().and_then(find_file_id) != Some(mounted);
+            if has_moved && let Some(requested) = paths.find_requested(mounted) {
+                mount["Source"] = requested.into();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns 0 for a container that does not run.
+    fn fetch_pid(&self, id: &str) -> Result<i64, VolumeError> {
+        let container =
+            wait_for(self.engine.inspect_container(id).json().optional())?.unwrap_or_default();
+        Ok(container["State"]["Pid"].as_i64().unwrap_or_default())
     }
 
     /// Whether a listed container is stopped, and the next start of dockerd starts it. Only the
@@ -103,21 +141,24 @@ impl swarm_volumes::Engine for VolumeHost {
         Ok(containers.iter().map(describe_user).collect())
     }
 
-    fn list_compose_mounts(
-        &self,
-        request: &SurveyRequest,
-    ) -> Result<Vec<ComposeMount>, VolumeError> {
+    fn survey_containers(&self, request: &SurveyRequest) -> Result<ComposeContainers, VolumeError> {
         if request.sources.iter().any(|source| is_bind_path(source)) {
             self.require_local()?;
         }
 
         let paths = RequestedPaths::new(request);
-        let containers = self.list_containers(ContainerListing::All, &[])?;
+        let mut containers = self.list_containers(ContainerListing::All, &[])?;
+        for container in &mut containers {
+            self.follow_moved_binds(container, &paths)?;
+        }
         let (of_services, others) = partition_by_project(&containers, &paths);
 
+        let mut services = BTreeSet::new();
         let mut mounts = Vec::new();
         for &container in &of_services {
             let service = compose_label(container, "service").unwrap_or_default();
+            services.insert(service.to_owned());
+
             let returns_with_engine = self.returns_with_engine(container)?;
             for mount in describe_survey_mounts(container, &paths) {
                 mounts.push(ComposeMount {
@@ -156,7 +197,7 @@ impl swarm_volumes::Engine for VolumeHost {
             }
         }
 
-        Ok(mounts)
+        Ok(ComposeContainers { services, mounts })
     }
 
     fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>, VolumeError> {
@@ -175,10 +216,7 @@ impl swarm_volumes::Engine for VolumeHost {
 
     #[expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
     fn find_cgroup(&self, id: &str) -> Result<PathBuf, VolumeError> {
-        let container =
-            wait_for(self.engine.inspect_container(id).json().optional())?.unwrap_or_default();
-        let pid = container["State"]["Pid"].as_i64().unwrap_or_default();
-        let found = UsageReader::new("").find_freezer(pid, id);
+        let found = UsageReader::new("").find_freezer(self.fetch_pid(id)?, id);
 
         let missing = || {
             VolumeError::Interrupted(format!(
@@ -298,11 +336,11 @@ impl<'a> RequestedPaths<'a> {
             return source.to_owned();
         }
 
-        let own_id = find_file_id(source);
-        match self.sources.iter().find(|(id, _)| Some(*id) == own_id) {
-            Some(&(_, requested)) => requested.to_owned(),
-            None => source.to_owned(),
-        }
+        find_file_id(source).and_then(|id| self.find_requested(id)).unwrap_or(source).to_owned()
+    }
+
+    fn find_requested(&self, file: FileId) -> Option<&'a str> {
+        self.sources.iter().find(|(id, _)| *id == file).map(|(_, requested)| *requested)
     }
 }
 
@@ -319,25 +357,31 @@ fn find_file_id(source: &str) -> Option<FileId> {
 /// Returns the containers of the project's services, and all others that are no tasks.
 ///
 /// The folder leads to a project that had `-p`. It counts only if no container has the name of the
-/// project, because `-p prod` and `-p stage` may have run in one folder.
+/// project, because `-p prod` and `-p stage` may have run in one folder. The fallback comes last.
 fn partition_by_project<'c>(
     containers: &'c [Value],
     paths: &RequestedPaths<'_>,
 ) -> (Vec<&'c Value>, Vec<&'c Value>) {
     let candidates = containers.iter().filter(|container| !describe_user(container).is_task);
+    let of_services = Vec::from_iter(candidates.clone().filter(|one| is_of_compose_service(one)));
 
-    let (named, others): (Vec<_>, Vec<_>) = candidates.partition(|container| {
-        is_of_compose_service(container)
-            && compose_label(container, "project") == Some(paths.request.project.as_str())
-    });
-    if !named.is_empty() {
-        return (named, others);
+    let request = paths.request;
+    let has_name =
+        |container: &Value, name: &str| compose_label(container, "project") == Some(name);
+    let has_folder = |container: &Value| {
+        compose_label(container, "project.working_dir").is_some_and(|path| paths.is_folder(path))
+    };
+    let rules: [&dyn Fn(&Value) -> bool; 3] =
+        [&|container| has_name(container, &request.project), &has_folder, &|container| {
+            request.fallback_project.as_ref().is_some_and(|name| has_name(container, name))
+        }];
+
+    match rules.into_iter().find(|rule| of_services.iter().any(|container| rule(container))) {
+        Some(rule) => {
+            candidates.partition(|container| is_of_compose_service(container) && rule(container))
+        }
+        None => (Vec::new(), candidates.collect()),
     }
-
-    others.into_iter().partition(|container| {
-        let folder = compose_label(container, "project.working_dir");
-        is_of_compose_service(container) && folder.is_some_and(|folder| paths.is_folder(folder))
-    })
 }
 
 /// Whether `docker compose up` has created the container. A container may inherit the label of the
@@ -495,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn the_folder_selects_containers_only_if_none_has_the_name_of_the_project() {
+    fn the_name_of_the_project_precedes_its_folder_and_the_fallback() {
         let containers =
             [("prod", "False"), ("stage", "False"), ("app", "True")].map(|(project, oneoff)| {
                 json!({"Labels": {
@@ -505,10 +549,16 @@ mod tests {
                 }})
             });
 
-        for (project, own_count) in [("prod", 1), ("app", 2)] {
+        for (project, folder, fallback, own_count) in [
+            ("prod", "/srv/app", "stage", 1),
+            ("app", "/srv/app", "prod", 2),
+            ("8", "/srv/releases/8", "prod", 1),
+            ("8", "/srv/releases/8", "shop", 0),
+        ] {
             let request = SurveyRequest {
                 project: project.to_owned(),
-                folder: "/srv/app".to_owned(),
+                folder: folder.to_owned(),
+                fallback_project: Some(fallback.to_owned()),
                 ..SurveyRequest::default()
             };
 

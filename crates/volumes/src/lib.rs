@@ -53,8 +53,11 @@ pub use node::{
     Preload,
 };
 pub use node::{
+    ComposeContainers, ContainerMounts, ContainerState, FreezeJournal, had_driver_options,
+    run_freezer,
+};
+pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
-pub use node::{ContainerMounts, ContainerState, FreezeJournal, had_driver_options, run_freezer};
 pub use tree::{TreeBuilder, require_space};

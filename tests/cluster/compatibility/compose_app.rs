@@ -70,6 +70,7 @@ const CHECKS: &[Check<Cluster>] = &[
         "the volume of a project with another name is found after its removal",
         compose_data::volume_of_a_removed_project_is_found,
     ),
+    ("a running project keeps its data after a move", compose_data::moved_folder_keeps_its_writer),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {

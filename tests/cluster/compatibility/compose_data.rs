@@ -118,6 +118,24 @@ pub(super) fn volume_of_a_removed_project_is_found(cluster: &Cluster) -> Result<
     Ok(())
 }
 
+pub(super) fn moved_folder_keeps_its_writer(cluster: &Cluster) -> Result<()> {
+    let file = json!({"services": {"db": {"image": SLEEP, "volumes": ["./db:/data"]}}});
+    let run = |script: &str| run_script(cluster, DATA_HOST, script);
+    let compose = format!("DOCKER_HOST={} docker-compose", cluster.host(DATA_HOST).docker_url());
+    run(&format!(
+        "mkdir -p /srv/old/notes/db; cd /srv/old/notes; echo '{file}' >compose.yaml; \
+         echo row >db/rows; {compose} up --detach; mv /srv/old/notes /srv"
+    ))?
+    .ok()?;
+
+    let refused = run("cd /srv/notes; swarm stack deploy --compose --resolve-image never notes")?;
+    run(&format!("cd /srv/notes; {compose} down"))?.ok()?;
+
+    let has_reason = refused.stderr.contains("still writes /srv/notes/db");
+    ensure!(refused.code() == Some(1) && has_reason, "{refused}");
+    Ok(())
+}
+
 /// Each folder gives the tasks another environment.
 fn write_project(folder: &str) -> String {
     let mut file = json!({"volumes": {"data": {}}});

@@ -4,7 +4,7 @@ use rustix::fs::{FileType, Stat};
 use std::{fs::Metadata, os::unix::fs::MetadataExt as _};
 
 /// Identifies a file under any name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileId {
     pub device: u64,
     pub inode: u64,

@@ -73,6 +73,9 @@ pub fn is_placeholder(name: &OsStr) -> bool {
 pub struct SurveyRequest {
     pub project: String,
     pub folder: String,
+    /// The project that counts if no container has the name or the folder above.
+    #[serde(default)]
+    pub fallback_project: Option<String>,
     /// Names of volumes, and paths.
     pub sources: BTreeSet<String>,
     /// Otherwise a path through a symbolic link counts as filled, because a task of the client may
@@ -90,6 +93,9 @@ pub struct NodeSurvey {
     /// Covers the sources of the request, of `mounts` and of `unused_volumes`, and omits the
     /// missing ones.
     pub sources: BTreeMap<String, SourceContent>,
+    /// The keys of the project's services that have a container of Compose.
+    #[serde(default)]
+    pub compose_services: BTreeSet<String>,
     pub mounts: Vec<ComposeMount>,
     /// The volumes of any Compose project that no container mounts, each with its key in the file.
     pub unused_volumes: BTreeMap<String, String>,

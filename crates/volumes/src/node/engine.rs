@@ -3,7 +3,12 @@
 use super::directories::open_data;
 use crate::error::{Result, refused};
 use serde::Deserialize;
-use std::{collections::BTreeMap, io::Read, path::PathBuf, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    path::PathBuf,
+    process::Command,
+};
 use swarm_engine_settings::IdMapping;
 use swarm_files::ignore_not_found;
 use swarm_types::{
@@ -33,7 +38,7 @@ pub trait Engine: Send + Sync {
     /// Covers the containers with the name or the folder of the project, including stopped ones.
     /// Adds, without a service, each mount by which another container than a task writes the same
     /// data or a source of the request, now or after the next start of the engine.
-    fn list_compose_mounts(&self, request: &SurveyRequest) -> Result<Vec<ComposeMount>>;
+    fn survey_containers(&self, request: &SurveyRequest) -> Result<ComposeContainers>;
     /// Returns the volumes that the container of each task mounts, including stopped containers.
     fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>>;
     /// Fails if the container runs.
@@ -59,6 +64,14 @@ pub trait Engine: Send + Sync {
     fn has_only_host_users(&self, volume: &str) -> Result<bool>;
     /// Fails if the paths of the engine are not those of this process.
     fn require_local(&self) -> Result;
+}
+
+/// The part of a [`NodeSurvey`](swarm_types::deploy::NodeSurvey) that comes from containers.
+#[derive(Debug, Default)]
+pub struct ComposeContainers {
+    /// The keys of the services that have a container.
+    pub services: BTreeSet<String>,
+    pub mounts: Vec<ComposeMount>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

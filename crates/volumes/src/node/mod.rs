@@ -17,7 +17,9 @@ pub use backups::{
     Preload,
 };
 pub use backups::{FreezeJournal, run_freezer};
-pub use engine::{Container, ContainerMounts, ContainerState, Engine, EngineVolume};
+pub use engine::{
+    ComposeContainers, Container, ContainerMounts, ContainerState, Engine, EngineVolume,
+};
 pub use exchange::last_exchange_attempt;
 pub use identity::{CopyMarker, VolumeDirectory};
 pub use list::measure_volume;

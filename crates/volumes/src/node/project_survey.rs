@@ -20,10 +20,12 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
         if request.tasks.is_empty() { BTreeMap::new() } else { engine.list_task_volumes()? };
     task_volumes.retain(|task, _| request.tasks.contains(task));
 
+    let containers = engine.survey_containers(request)?;
     let mut survey = NodeSurvey {
         folder_inode: find_inode(Path::new(&request.folder), LinkPolicy::All)?
             .map(|folder| folder.metadata.ino()),
-        mounts: engine.list_compose_mounts(request)?,
+        compose_services: containers.services,
+        mounts: containers.mounts,
         unused_volumes: list_unused_volumes(engine, request)?,
         task_volumes: Some(task_volumes),
         ..NodeSurvey::default()

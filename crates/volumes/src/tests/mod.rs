@@ -81,11 +81,11 @@ impl Engine for Arc<FakeEngine> {
         Ok(self.users.lock().unwrap().clone())
     }
 
-    fn list_compose_mounts(
+    fn survey_containers(
         &self,
         _: &swarm_types::deploy::SurveyRequest,
-    ) -> Result<Vec<swarm_types::deploy::ComposeMount>> {
-        Ok(Vec::new())
+    ) -> Result<crate::ComposeContainers> {
+        Ok(crate::ComposeContainers::default())
     }
 
     fn list_task_volumes(&self) -> Result<BTreeMap<TaskId, VolumesByTarget>> {

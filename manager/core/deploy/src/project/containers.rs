@@ -121,6 +121,7 @@ fn protect_unsurveyed_task(
 
 /// Says which files survive under Compose, and may be lost here.
 pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> Vec<String> {
+    let mut taken_over = Vec::new();
     let mut jobs = Vec::new();
     let mut may_end = Vec::new();
     let mut with_attempts = Vec::new();
@@ -129,6 +130,12 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
         if spec.mode.is_job() {
             jobs.push(spec.name.as_str());
             continue;
+        }
+
+        let has_container =
+            inventory.compose_services.iter().any(|key| inventory.is_service(spec, key));
+        if has_container && !inventory.deployed.contains_key(&*spec.name) {
+            taken_over.push(spec.name.as_str());
         }
 
         // `docker compose up` starts a stopped container again. A task that has ended never does.
@@ -158,7 +165,10 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
     let after_end = "a task that has ended runs again only in a new container, without the files \
                      outside its volumes, and after an exit with 0 only if it is a server; \
                      `restart: unless-stopped` keeps the container";
+    let at_takeover = "the first task lacks the files that the container of Compose has outside \
+                       its volumes; `docker diff` lists them, and `docker compose rm` deletes them";
     let differences = [
+        (taken_over, at_takeover),
         (jobs, "each run has a new container, with new anonymous volumes"),
         (may_end, after_end),
         (with_attempts, "a reboot neither needs a restart attempt nor restores the used ones"),

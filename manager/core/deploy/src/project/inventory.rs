@@ -84,9 +84,15 @@ pub fn survey_request(view: &View, stack: &str, spec: &StackSpec) -> Option<Surv
     // The folder, or the target of a link, may lie outside the paths that a deployer may read.
     let is_admin = inventory.admission.is_none();
     let folder = if is_admin { project.folder.clone() } else { String::new() };
+
+    // Compose has run with `-p prod` in `releases/7`, and the stack `prod` comes from `releases/8`.
+    let fallback_project =
+        if inventory.has_declared_name() { None } else { Some(stack.to_owned()) };
+
     Some(SurveyRequest {
         project: project.name.clone(),
         folder,
+        fallback_project,
         sources,
         follows_links: is_admin,
         tasks,
@@ -112,6 +118,8 @@ pub(super) struct Inventory<'a> {
     pub(super) deployed: BTreeMap<&'a str, &'a ServiceSpec>,
     /// The mounts of the containers that `docker compose up` has created for this project.
     pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
+    /// The keys of the services that have such a container. Only an admin learns of them.
+    pub(super) compose_services: BTreeSet<&'a str>,
     /// The writable mounts of all other containers that are no tasks. A node of 0.2.0 lists none.
     pub(super) standalone_mounts: Vec<(NodeId, &'a ComposeMount)>,
     /// The keys of the volumes that a stopped or removed project has left, by their names.
@@ -181,6 +189,7 @@ impl<'a> Inventory<'a> {
             deployed_host: find_deployed_host(&host_uses, &deployed),
             deployed,
             compose_mounts: Vec::new(),
+            compose_services: BTreeSet::new(),
             standalone_mounts: Vec::new(),
             unused_volumes: BTreeMap::new(),
             project_node: None,
@@ -237,6 +246,10 @@ impl<'a> Inventory<'a> {
             }
         }
 
+        if self.admission.is_none() {
+            let keys = survey.compose_services.iter().take(ITEMS_MAX);
+            self.compose_services.extend(keys.map(String::as_str));
+        }
         self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
 
         if let Some(volumes) = &survey.task_volumes {

@@ -407,6 +407,15 @@ fn the_plan_names_the_data_of_compose_that_the_file_does_not_mount() {
 }
 
 #[test]
+fn a_takeover_warns_of_the_files_in_a_container_without_mounts() {
+    let mut fixture = Fixture::with_data(&[]);
+
+    fixture.survey(3).compose_services.insert("s1".into());
+
+    fixture.expect(LAPTOP, ";", "shop_s1: unlike in Compose, the first task lacks the files");
+}
+
+#[test]
 fn the_plan_names_the_data_of_a_service_that_the_file_has_renamed() {
     for source in [&*"a".repeat(64), "/opt/app/db"] {
         let mut fixture = Fixture::with_data(&[(3, source)]);
