@@ -11,7 +11,8 @@ use swarm_state::{
 };
 use swarm_types::{
     PayloadVersionId, STACK_IMAGE_LABEL, ServiceSpec, Version, access::stack_of,
-    deploy::PayloadVersions, validate::ImageReference,
+    backups::policy::DUMP_LABEL, deploy::PayloadVersions, hooks::PRE_STOP_LABEL,
+    members::PRIMARY_LABEL, validate::ImageReference,
 };
 
 /// Records that the client has sent the data of a version. `changes` store that version, unless the
@@ -152,15 +153,26 @@ fn adds_excess(view: &View, author: &str, old: &ServiceSpec, new: &ServiceSpec) 
     admission.list_stored(new).iter().any(|violation| !old_violations.contains(violation))
 }
 
-/// Warns an admin whose edit lets the image of a deployer exceed the policy of its stack.
+/// Warns an admin whose edit lets the image or a command of a deployer exceed the policy of its
+/// stack.
 #[must_use]
 pub fn describe_takeover(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -> Option<String> {
     let author = stored.limited_author.as_deref()?;
     let stack = &view.state.access().restriction(&spec.labels)?.name;
 
-    // The deployer's image no longer runs.
+    // The deployer's image no longer runs. No grant binds a later edit of this spec, so the
+    // commands need their warning now, whether or not the spec exceeds the grants.
     if image_of(spec) != image_of(&stored.spec) {
-        return None;
+        let commands = list_kept_commands(&stored.spec, spec);
+        if commands.is_empty() {
+            return None;
+        }
+
+        return Some(format!(
+            "the new image ends the limits of stack {stack} for this service, and the service \
+             still runs what {author} has written; review {}",
+            commands.join(", ")
+        ));
     }
 
     // The spec stays user data, so the grants still bind it.
@@ -172,6 +184,35 @@ pub fn describe_takeover(view: &View, stored: &StoredSpec, spec: &ServiceSpec) -
     Some(format!(
         "the image that {author} has deployed now runs beyond the grants of stack {stack}: {excess}"
     ))
+}
+
+/// Names each part of `old` that runs a command in the task, and that `new` still has.
+fn list_kept_commands(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let in_new = list_commands(new);
+
+    let kept = list_commands(old).into_iter().filter(|command| in_new.contains(command));
+    kept.map(|(name, _)| name).collect()
+}
+
+/// Returns the name of each part that runs a command, with its value.
+fn list_commands(spec: &ServiceSpec) -> Vec<(String, &[String])> {
+    let mut commands = Vec::new();
+
+    if let Some(container) = &spec.task_template.container_spec {
+        commands.push(("the entrypoint".to_owned(), container.command.as_slice()));
+        commands.push(("the arguments".to_owned(), container.args.as_slice()));
+        if let Some(check) = container.healthcheck.as_ref().filter(|check| check.test != ["NONE"]) {
+            commands.push(("the health check".to_owned(), check.test.as_slice()));
+        }
+    }
+
+    for label in [PRIMARY_LABEL, PRE_STOP_LABEL, DUMP_LABEL] {
+        let value = spec.labels.get(label).map(std::slice::from_ref).unwrap_or_default();
+        commands.push((format!("the label {label}"), value));
+    }
+
+    commands.retain(|(_, value)| !value.is_empty());
+    commands
 }
 
 /// Adds the constraints of the stack to an admin's spec with user data. A service that runs without

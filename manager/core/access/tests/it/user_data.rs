@@ -81,6 +81,27 @@ fn an_admin_takes_a_spec_over_with_another_image_or_a_further_excess() {
 }
 
 #[test]
+fn a_takeover_with_another_image_names_the_commands_of_the_deployer() {
+    for (pointer, value, part) in [
+        ("Command", json!(["sh"]), "the entrypoint"),
+        ("Args", json!(["-c", "true"]), "the arguments"),
+        ("Healthcheck", json!({"Test": ["CMD", "true"]}), "the health check"),
+        ("/Labels/swarm.primary", json!("cmd:true"), "swarm.primary"),
+        ("/Labels/swarm.pre-stop", json!(r#"[{"command":["true"]}]"#), "swarm.pre-stop"),
+        ("/Labels/swarm.backup.dump", json!("/data:true"), "swarm.backup.dump"),
+    ] {
+        let mut world = World::new();
+        let written = with(spec_with_revoked_bind(), pointer, value);
+        let stored = written_by_deployer(world.store(&written)).current;
+        let spec = parse(&with(written, "Image", json!("other")));
+
+        let warning = describe_takeover(&world.admin(), &stored, &spec).unwrap_or_default();
+
+        assert!(warning.ends_with(part), "{pointer}: {warning}");
+    }
+}
+
+#[test]
 fn the_secret_of_a_deployer_binds_a_service_until_an_admin_supplies_the_data() {
     let mut world = World::new();
     let before = world.state.clone();
