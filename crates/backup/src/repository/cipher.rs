@@ -20,7 +20,8 @@ const WINDOW_LOG_MAX: u32 = 23;
 const COMPRESSED_MARK: u8 = 2;
 /// The backup key is random, so a higher cost of scrypt would add no protection.
 const SCRYPT_COST: u32 = 1024;
-const SCRYPT_BLOCK_SIZE: u32 = 8;
+/// restic uses the same.
+pub(super) const SCRYPT_BLOCK_SIZE: u32 = 8;
 /// restic accepts no other size.
 pub(super) const SALT_BYTES: usize = 64;
 
@@ -32,9 +33,9 @@ pub(crate) struct Cipher(ByteArray<64>);
 /// What the backup key finds in a key file.
 pub(super) enum KeyFileContents {
     OwnKey,
-    /// The file comes from another repository of the same target.
+    /// The file comes from another repository with the same password.
     OtherKey,
-    /// The file has another password, or restic has written it.
+    /// The file has another password.
     Locked,
 }
 
@@ -79,16 +80,12 @@ impl Cipher {
         Ok(to_json(&file))
     }
 
-    /// Tries only the parameters of [`Self::key_file`], because others could take any time and
-    /// memory.
+    /// The caller must limit the parameters of `file`, which decide the time and the memory.
     pub(super) fn identify_key_file(
         &self,
         file: &KeyFile,
         password: &BackupKey,
     ) -> Result<KeyFileContents> {
-        if (file.n, file.r, file.p) != (SCRYPT_COST, SCRYPT_BLOCK_SIZE, 1) {
-            return Ok(KeyFileContents::Locked);
-        }
         let Some(json) = Self::of_key_file(file, password)?.unseal(&file.data) else {
             return Ok(KeyFileContents::Locked);
         };
@@ -184,4 +181,24 @@ fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     rand::fill(&mut bytes);
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_foreign_key_is_recognized_with_other_parameters_of_scrypt() {
+        let password = BackupKey::from_random([7; 32]);
+        let own = Cipher::derive(&password, "own");
+        let foreign = Cipher::derive(&password, "foreign");
+        let mut file: KeyFile = serde_json::from_slice(&own.key_file(&password).unwrap()).unwrap();
+        file.p = 2;
+        let sealing_key = Cipher::of_key_file(&file, &password).unwrap();
+        file.data = sealing_key.seal(&to_json(&foreign.master_key()));
+
+        let contents = own.identify_key_file(&file, &password).unwrap();
+
+        assert!(matches!(contents, KeyFileContents::OtherKey));
+    }
 }

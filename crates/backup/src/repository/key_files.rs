@@ -4,7 +4,7 @@
 //! verification adds a file for the backup key.
 
 use super::{
-    cipher::{KeyFileContents, SALT_BYTES},
+    cipher::{KeyFileContents, SALT_BYTES, SCRYPT_BLOCK_SIZE},
     files::{Folder, OpenRepository},
 };
 use crate::error::{Result, damaged};
@@ -12,6 +12,10 @@ use rustic_core::{Id, repofile::KeyFile};
 
 /// restic tries no more files than this.
 const KEY_FILES_MAX: usize = 20;
+/// scrypt needs 128 bytes times `n` times `r`. restic chooses at most 60 MB.
+const SCRYPT_BLOCKS_MAX: u64 = 1 << 19;
+/// restic chooses `p` for half a second. This allows a much faster machine.
+const SCRYPT_ROUNDS_MAX: u32 = 32;
 /// The nonce and the tag of a sealed object.
 const SEALED_BYTES_MIN: usize = 32;
 
@@ -73,14 +77,18 @@ impl OpenRepository {
         Ok(())
     }
 
-    /// Returns `None` for a file that restic cannot use with any password.
+    /// Returns `None` for a file that restic cannot use with any password, or that costs too much
+    /// to try.
     fn read_key_file(&self, id: Id) -> Result<Option<KeyFile>> {
         let Some(json) = self.read_intact(Folder::Keys, id)? else { return Ok(None) };
         let Ok(file) = serde_json::from_slice::<KeyFile>(&json) else { return Ok(None) };
 
         let has_valid_cost = file.n > 1 && file.n.is_power_of_two() && file.r > 0 && file.p > 0;
+        let is_affordable = u64::from(file.n) * u64::from(file.r) <= SCRYPT_BLOCKS_MAX
+            && file.r <= SCRYPT_BLOCK_SIZE
+            && file.p <= SCRYPT_ROUNDS_MAX;
         let has_valid_sizes = file.salt.len() == SALT_BYTES && file.data.len() >= SEALED_BYTES_MIN;
-        let is_valid = file.kdf == "scrypt" && has_valid_cost && has_valid_sizes;
+        let is_valid = file.kdf == "scrypt" && has_valid_cost && is_affordable && has_valid_sizes;
         Ok(if is_valid { Some(file) } else { None })
     }
 }
