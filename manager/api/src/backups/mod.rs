@@ -102,6 +102,7 @@ async fn start_run(context: &Context, request: &ApiRequest, kind: BackupRunKind)
             &selection,
             changes,
             |id| run.results.contains_key(&id),
+            "data that the backups cover",
             StartedBackupRun { id: run.id },
         )
     };
@@ -127,7 +128,8 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
         let changes = accept_shrinkage(&view.state, &selects);
         let changed = Vec::from_iter(changes.iter().map(Change::key));
         let is_affected = |id| is_accepted(view, &changed, id);
-        plan_selection(view, request, &selection, changes, is_affected, ())
+        let scope = "data whose shrinkage holds its earlier snapshots";
+        plan_selection(view, request, &selection, changes, is_affected, scope, ())
     };
 
     commit(&context.committer, request, plan_write).await?;
@@ -152,7 +154,11 @@ pub(crate) async fn forget(context: &Context, request: &ApiRequest) -> ApiResult
         let changes = forget_backups(&view.state, scope, &selects);
         let is_affected =
             |id| view.state.backups().source(id).is_some_and(|source| scope.applies_to(source));
-        plan_selection(view, request, &selection, changes, is_affected, ())
+        let description = match scope {
+            ForgetScope::MissingSnapshots => "snapshots that a verification has found missing",
+            ForgetScope::RetiredSource => "retired data whose last verification has failed",
+        };
+        plan_selection(view, request, &selection, changes, is_affected, description, ())
     };
 
     commit(&context.committer, request, plan_write).await?;
@@ -229,13 +235,14 @@ fn is_selected(
 }
 
 /// Fails if the write leaves out a name, so that a misspelled one never looks saved. Each affected
-/// stack gets its own audit record.
+/// stack gets its own audit record. `scope` tells the client what `is_affected` selects.
 fn plan_selection<T>(
     view: &View,
     request: &ApiRequest,
     selection: &BackupSelection,
     mut changes: Vec<Change>,
     is_affected: impl Fn(BackupSourceId) -> bool,
+    scope: &str,
     output: T,
 ) -> ApiResult<WritePlan<T>> {
     let written = changes.iter().filter_map(|change| match change {
@@ -259,7 +266,7 @@ fn plan_selection<T>(
         .find(|name| names_by_stack.values().all(|names| !names.contains(name.as_str())));
     if let Some(name) = left_out {
         return Err(ApiError::bad_request(format!(
-            "the request does not apply to {name}: see `swarm backup ls`"
+            "the request does not apply to {name}, only to {scope}: see `swarm backup ls`"
         )));
     }
 

@@ -57,8 +57,9 @@ pub(crate) fn find_faults(
             )
         } else if source.is_retired {
             format!(
-                "Repair the target and run `swarm backup verify {name}`, or give up all these \
-                 backups with `swarm backup forget --all {selection}`"
+                "Check the target, and run `swarm backup verify {name}`; an outage damages no \
+                 backup. Only if the files are gone for good, give up all these backups with \
+                 `swarm backup forget --all {selection}`"
             )
         } else {
             format!(
