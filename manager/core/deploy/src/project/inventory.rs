@@ -140,6 +140,7 @@ pub(super) struct Inventory<'a> {
     /// its ports. By its name.
     pub(super) allowed_nodes: BTreeMap<String, BTreeSet<NodeId>>,
     admission: Option<Admission<'a>>,
+    reads_deployed_sources: bool,
 }
 
 impl<'a> Inventory<'a> {
@@ -200,7 +201,14 @@ impl<'a> Inventory<'a> {
             host_uses,
             allowed_nodes,
             admission,
+            reads_deployed_sources: false,
         })
+    }
+
+    /// Lets a limited user learn of the data that the stack already mounts, also without a grant.
+    /// That user may scale an admin's service, and must not start a second writer with it.
+    pub(super) fn with_deployed_sources(self) -> Self {
+        Self { reads_deployed_sources: true, ..self }
     }
 
     pub(super) fn with_surveys(mut self, surveys: &'a Surveys) -> Self {
@@ -323,7 +331,8 @@ impl<'a> Inventory<'a> {
             return false;
         }
 
-        self.admission.as_ref().is_none_or(|admission| admission.may_read(source))
+        let is_granted = self.admission.as_ref().is_none_or(|admission| admission.may_read(source));
+        is_granted || (self.reads_deployed_sources && self.is_mounted(source))
     }
 
     pub(super) fn nodes_with(&self, source: &str, content: SourceContent) -> BTreeSet<NodeId> {

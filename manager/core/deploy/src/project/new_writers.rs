@@ -52,7 +52,8 @@ impl NewWriters {
         let project = ComposeProject { name: stack.to_owned(), ..ComposeProject::default() };
 
         // Admission refuses a client that may not deploy the stack.
-        let inventory = Inventory::new(view, stack, &project, &changed).ok()?;
+        let inventory =
+            Inventory::new(view, stack, &project, &changed).ok()?.with_deployed_sources();
         let new_sources = list_new_sources(&inventory, &changed)
             .into_iter()
             .filter(|source| inventory.may_read(source));
@@ -76,7 +77,8 @@ impl NewWriters {
     #[must_use]
     pub fn explain_other_writer(&self, view: &View, surveys: &Surveys) -> Option<String> {
         let inventory = Inventory::new(view, &self.project.name, &self.project, &self.changed);
-        explain_other_writer(&inventory.ok()?.with_surveys(surveys), &self.changed)
+        let inventory = inventory.ok()?.with_deployed_sources().with_surveys(surveys);
+        explain_other_writer(&inventory, &self.changed)
     }
 }
 

@@ -313,6 +313,21 @@ fn a_stack_that_has_paused_or_only_read_begins_to_write() {
 }
 
 #[test]
+fn a_limited_user_starts_no_second_writer_on_the_bind_of_an_admin() {
+    let mut fixture = with_standalone_writer("/srv");
+    let running = fixture.parse(LAPTOP, "/srv");
+    let mut paused = running.clone();
+    paused.services[0].spec.mode =
+        serde_json::from_value(json!({"Replicated": {"Replicas": 0}})).unwrap();
+    fixture.store(&paused);
+    fixture.view.principal.rights.role = UserRole::Operator;
+
+    let writers = NewWriters::find(&fixture.view, [&running.services[0].spec]).unwrap();
+
+    assert!(writers.explain_other_writer(&fixture.view, &fixture.surveys).is_some());
+}
+
+#[test]
 fn a_sidecar_a_job_and_a_service_that_leaves_its_project_begin_to_write() {
     let paused = json!({"Replicated": {"Replicas": 0}});
     let job = json!({"ReplicatedJob": {"TotalCompletions": 1}});
