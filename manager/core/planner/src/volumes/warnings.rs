@@ -187,17 +187,17 @@ pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Servic
         ));
     }
 
-    let starts_first = spec
-        .update_config
-        .as_ref()
-        .is_some_and(|config| config.order == Some(UpdateOrder::StartFirst));
-    if starts_first
+    let configs = [("an update", &spec.update_config), ("a rollback", &spec.rollback_config)];
+    let starts_first = configs.into_iter().find(|(_, config)| {
+        config.as_ref().is_some_and(|config| config.order == Some(UpdateOrder::StartFirst))
+    });
+    if let Some((operation, _)) = starts_first
         && let Some(claim) =
             group_claims(state, service).find(|claim| claim.has_home() && claim.writes())
         && (claim.has_single_writer(replicas(service)) || records.has_sticky_data(service))
     {
         warnings.push(format!(
-            "the order start-first lets two tasks write {} during an update: \
+            "the order start-first lets two tasks write {} during {operation}: \
              a database needs stop-first",
             claim.source()
         ));

@@ -544,3 +544,15 @@ fn a_node_watches_for_other_writers_only_where_a_sticky_service_allows_none() {
         assert_eq!(claims[0].is_exclusive, is_exclusive, "{labels:?}");
     }
 }
+
+#[test]
+fn a_rollback_that_starts_first_gets_the_warning_of_an_update() {
+    let starts_first = |spec: &mut ServiceSpec| {
+        spec.rollback_config.get_or_insert_default().order = Some(UpdateOrder::StartFirst);
+    };
+    let world = World::with_nodes(1).service_with("db", 1, both(bind("/srv"), starts_first));
+
+    let forecast = preview_placement(&world.state, &[world.get("db").id]);
+
+    assert!(forecast.data_warnings[0].1.contains("two tasks write /srv during a rollback"));
+}
