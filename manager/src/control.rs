@@ -45,6 +45,8 @@ pub struct Control {
     pub older_managers_rx: watch::Receiver<Vec<Finding>>,
     /// Why the API port is not open.
     pub api_fault_rx: watch::Receiver<Option<Finding>>,
+    /// Why this manager has not stored the current autolock setting.
+    pub autolock_fault_rx: watch::Receiver<Option<Finding>>,
     pub authority: Authority,
     pub addresses: watch::Sender<ManagerAddresses>,
     pub dispatcher: Dispatcher,
@@ -113,6 +115,7 @@ async fn status(State(control): State<Control>) -> Json<ManagerStatus> {
             .into_iter()
             .chain(control.older_managers_rx.borrow().clone())
             .chain(control.api_fault_rx.borrow().clone())
+            .chain(control.autolock_fault_rx.borrow().clone())
             .collect(),
         clock_fault: raft.clock_fault().map(|fault| fault.to_string()),
         certificate_seal,

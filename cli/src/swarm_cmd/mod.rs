@@ -1,6 +1,7 @@
 //! The cluster commands: `init`, `join`, `join-token`, `leave`, `update`, `ca`, `unlock`,
 //! `unlock-key`, `restore` and `reconnect`.
 
+mod autolock_warning;
 mod ca;
 mod external_ca;
 mod flags;
@@ -23,6 +24,7 @@ use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::query::escape;
+use autolock_warning::{AutolockChange, warn_of_lagging_managers};
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
 use stored_spec::stored_spec;
@@ -364,10 +366,17 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
 
     print_line("Swarm updated.")?;
     print_hints(&args.spec)?;
+
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
-    if args.spec.autolock == Some(true) && !was_locked {
-        print_unlock_instructions(cli).await?;
+    match (was_locked, args.spec.autolock) {
+        (false, Some(true)) => {
+            print_unlock_instructions(cli).await?;
+            warn_of_lagging_managers(AutolockChange::Enable, cli).await;
+        }
+        (true, Some(false)) => warn_of_lagging_managers(AutolockChange::Disable, cli).await,
+        _ => {}
     }
+
     confirm_encryption(&args.spec, cli).await
 }
 

@@ -1,5 +1,6 @@
 //! `unlock` and `unlock-key`: unlock a manager, and print or rotate the unlock key.
 
+use super::autolock_warning::{AutolockChange, warn_of_lagging_managers};
 use super::stored_spec::stored_spec;
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
@@ -63,8 +64,9 @@ pub(super) async fn unlock_key(
 ) -> CliResult {
     invocation.no_args(&args.args)?;
     let quiet = args.quiet.unwrap_or_default();
+    let should_rotate = args.rotate.unwrap_or_default();
 
-    if args.rotate.unwrap_or_default() {
+    if should_rotate {
         let swarm: Swarm = cli.api.get("/swarm").await?;
         if !swarm.spec.encryption_config.auto_lock_managers {
             return Err(CliError::new("cannot rotate because autolock is not turned on"));
@@ -82,7 +84,16 @@ pub(super) async fn unlock_key(
     if unlock_key.is_empty() {
         return Err(CliError::new("no unlock key is set"));
     }
-    if quiet { print_line(&unlock_key) } else { print(&unlock_instructions(&unlock_key)) }
+    if quiet {
+        print_line(&unlock_key)?;
+    } else {
+        print(&unlock_instructions(&unlock_key))?;
+    }
+
+    if should_rotate {
+        warn_of_lagging_managers(AutolockChange::RotateKey, cli).await;
+    }
+    Ok(())
 }
 
 pub(super) async fn print_unlock_instructions(cli: &Cli) -> CliResult {

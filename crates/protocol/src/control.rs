@@ -98,7 +98,7 @@ pub struct ManagerStatus {
     pub remote_managers: Vec<RemoteManager>,
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Problems with managers of other epochs.
+    /// Problems with managers of other epochs, with the API port and with autolock.
     #[serde(default)]
     pub findings: Vec<Finding>,
     /// Set if the clocks of the other managers contradict this host's clock.

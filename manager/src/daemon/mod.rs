@@ -197,8 +197,10 @@ async fn start(
     };
 
     let (api_fault_tx, api_fault_rx) = watch::channel(None);
+    let (autolock_fault_tx, autolock_fault_rx) = watch::channel(None);
     let control = Control {
         api_fault_rx,
+        autolock_fault_rx,
         identity: Arc::clone(&live),
         older_managers_rx: announcer.findings_tx.subscribe(),
         addresses: addresses.clone(),
@@ -244,7 +246,7 @@ async fn start(
     let is_ready = phase.subscribe();
     loops
         .spawn("events", events.record(&store, move || matches!(*is_ready.borrow(), Phase::Ready)));
-    loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone()));
+    loops.spawn("data key", autolock::run(keys, raft.clone(), certs.clone(), autolock_fault_tx));
     loops.spawn(
         "certificate reload",
         reload_certificates(certs, certs_changed, live, roots, Arc::clone(&peers), tls),

@@ -24,8 +24,8 @@ use swarm_raft::RaftNode;
 use swarm_raftlog::{Kek, Keys, KeysError};
 use swarm_state::Autolock;
 use swarm_store::call_handler::CallRouter as _;
-use swarm_types::Backoff;
-use tokio::sync::{Notify, mpsc, oneshot};
+use swarm_types::{Backoff, Finding};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 /// How long open connections may delay the start after the manager is unlocked.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -187,8 +187,14 @@ fn publish_sealing_keys(keys: &Keys, certs: &CertStore) -> Result<()> {
         .context("could not publish the key that decrypts this node's key")
 }
 
-/// Applies each new autolock setting to the data keys and the node's private key.
-pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
+/// Applies each new autolock setting to the data keys and the node's private key. While that
+/// fails, for example on a full disk, `fault_tx` holds a finding for the doctor.
+pub(crate) async fn run(
+    mut keys: Keys,
+    raft: RaftNode,
+    certs: CertStore,
+    fault_tx: watch::Sender<Option<Finding>>,
+) {
     let mut clusters = raft.store().watch_cluster();
     let mut backoff = RETRY_BACKOFF;
     // The version of the last setting that was applied completely.
@@ -209,8 +215,10 @@ pub(crate) async fn run(mut keys: Keys, raft: RaftNode, certs: CertStore) {
         let is_locked = desired.key.is_some();
         let version = desired.version;
         let certs = certs.clone();
+        let fault_tx = fault_tx.clone();
         let written = swarm_store::blocking::run(move || {
             let result = reseal(&mut keys, &desired, &certs, &mut has_new_key);
+            fault_tx.send_replace(check_reseal(&result, &keys, &desired));
             (keys, has_new_key, result)
         });
         let result;
@@ -269,6 +277,82 @@ fn reseal(
     if keys.are_locked() || certs.active_wrapping_key()?.is_some() {
         publish_sealing_keys(keys, certs)
     } else {
+        Ok(())
+    }
+}
+
+/// Returns what a failed [`reseal`] means for the operator, or `None` after a success.
+fn check_reseal(result: &Result<()>, keys: &Keys, desired: &Autolock) -> Option<Finding> {
+    const ADVICE: &str = "Free space on the manager's disk, or mend the other cause. The manager \
+                          retries each minute. Keep the former unlock key, if there is one, until \
+                          this finding is gone";
+
+    let Err(error) = result else {
+        return None;
+    };
+
+    let is_data_key_stored = keys.kek_version() == desired.version;
+    let consequence = if is_data_key_stored {
+        "the TLS key of this manager may still follow the former setting"
+    } else if keys.are_locked() {
+        "only the former unlock key opens this manager after a restart"
+    } else {
+        "the keys of this manager are not sealed"
+    };
+
+    let message =
+        format!("{consequence}, because it could not store a change of autolock: {error:#}");
+    Some(Finding::warning("autolock", message, ADVICE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    /// Applies `desired` while the key file cannot be written, and again after the repair. Returns
+    /// the finding of each attempt.
+    fn fail_and_retry(kek: Option<&Kek>, desired: &Autolock) -> Result<[Option<Finding>; 2]> {
+        let root = tempfile::tempdir()?;
+        let dir = root.path().join("manager");
+        let moved_dir = root.path().join("moved");
+        let mut keys = Keys::open(&dir, kek)?;
+        let certs = CertStore::new(root.path());
+
+        // A file in place of the directory fails the write for root too.
+        fs::rename(&dir, &moved_dir)?;
+        fs::write(&dir, "")?;
+        let result = reseal(&mut keys, desired, &certs, &mut false);
+        let after_failure = check_reseal(&result, &keys, desired);
+
+        // The retry omits the node's key, because its wrapping keys need the host's tmpfs.
+        fs::remove_file(&dir)?;
+        fs::rename(&moved_dir, &dir)?;
+        let new_kek = desired.key.as_deref().map(parse_kek).transpose()?;
+        keys.reseal(new_kek.as_ref(), desired.version)?;
+        let after_retry = check_reseal(&Ok(()), &keys, desired);
+
+        Ok([after_failure, after_retry])
+    }
+
+    #[test]
+    fn a_setting_that_is_not_stored_is_a_finding_until_the_retry_succeeds() -> Result<()> {
+        let former_kek = Kek::from_bytes([1; 32]);
+        let new_key = UnlockKey::new([2; 32]).to_string();
+        let cases = [
+            (None, Some(new_key.clone()), "the keys of this manager are not sealed"),
+            (Some(&former_kek), Some(new_key), "only the former unlock key opens"),
+            (Some(&former_kek), None, "only the former unlock key opens"),
+        ];
+
+        for (kek, key, expected) in cases {
+            let [after_failure, after_retry] = fail_and_retry(kek, &Autolock { key, version: 1 })?;
+
+            let finding = after_failure.context("the failure has no finding")?;
+            assert_eq!(finding.check, "autolock");
+            assert!(finding.message.starts_with(expected), "{}", finding.message);
+            assert_eq!(after_retry, None);
+        }
         Ok(())
     }
 }
