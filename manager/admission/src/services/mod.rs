@@ -34,6 +34,7 @@ use swarm_planner::{
     revisions::is_same_spec,
     rollbacks::rollback_versions,
     sidecars::{SidecarError, check_sidecar_pairs},
+    unfinished_updates::{carry_over_update, list_fallbacks},
     volumes::{SharedCopyError, check_shared_copies, track_writers},
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
@@ -312,8 +313,7 @@ impl StatefulSteps for UpdateService {
         let drops_previous = match admission {
             // The update of a deployer may return to the fallback without a further admission.
             Some(admission) if has_canary || rolls_back_on_failure => {
-                let fallback = service.stable().unwrap_or(&service.current);
-                admission.is_privileged(&fallback.spec)
+                list_fallbacks(&service).any(|fallback| admission.is_privileged(&fallback.spec))
             }
             _ => false,
         };
@@ -398,6 +398,16 @@ impl StatefulSteps for UpdateService {
         };
         set_registry_auth(&mut changes, auth);
         set_limited_author(&mut changes, limited_author);
+
+        let of_pause = if self.is_rollback() {
+            None
+        } else {
+            carry_over_update(state, &service, &mut changes, crate::now())
+        };
+        let warning = warning
+            .into_iter()
+            .chain(of_pause)
+            .reduce(|first, second| format!("{first}\n{second}"));
 
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {

@@ -92,7 +92,8 @@ pub fn new_service_with(
 ///
 /// The stored template is reused unless the task template, endpoint, name or labels change. Scaling
 /// and update settings therefore affect no task. A running update is abandoned, and the planner
-/// starts a new one if tasks are outdated.
+/// starts a new one if tasks are outdated. A client's write continues with
+/// [`carry_over_update`](crate::unfinished_updates::carry_over_update).
 pub fn update_service(
     service: &Service,
     spec: ServiceSpec,

@@ -101,6 +101,7 @@ pub mod rotations;
 pub mod service_gap;
 pub mod service_status;
 pub mod task_reports;
+pub mod unfinished_updates;
 pub mod volume_moves;
 
 // Indexes and definitions that the stages share.

@@ -6,6 +6,7 @@ use swarm_planner::{
     Plan, Planner,
     commands::{new_service, remove_node, remove_service, rollback_service, update_service},
     task_reports::record_statuses,
+    unfinished_updates::carry_over_update,
 };
 use swarm_state::{ApplyOutcome, Batch, Change, Cluster, Key, Node, Object, Service, State, Task};
 use swarm_types::*;
@@ -381,7 +382,9 @@ impl World {
         let service = Arc::clone(self.get(service));
         let mut spec = (*service.current.spec).clone();
         edit(&mut spec);
-        let changes = update_service(&service, spec, self.now, &mut self.ids);
+
+        let mut changes = update_service(&service, spec, self.now, &mut self.ids);
+        carry_over_update(&self.state, &service, &mut changes, self.now);
         self.commit(Actor::Operator, changes);
     }
 

@@ -1,6 +1,7 @@
 //! Tests rolling updates.
 
 mod rollbacks;
+mod second_writes;
 
 use crate::world::{World, constrain, host_port, restart};
 use std::{sync::Arc, time::Duration};

@@ -1,0 +1,118 @@
+//! Decides what a client's write keeps of an update that has not succeeded.
+//!
+//! For example, the update from `shop:1` to `shop:2` has paused at the first of three replicas, and
+//! the operator scales the service. In Docker that write resumes the update, which takes a second
+//! replica down. It also makes `shop:2` the target of the next rollback.
+//!
+//! Invariants:
+//! - A spec whose update has paused never becomes the target of a rollback.
+//! - A write that changes no task neither restarts a running update nor changes its rollback.
+//! - Such a write resumes a paused update only if the tasks with the new spec work.
+
+use crate::{
+    orchestrator::UpdateSettings,
+    predicates::{is_live, is_unschedulable},
+    specs::{
+        spec_diff::{SpecDiff, has_current_spec},
+        template::new_template,
+    },
+};
+use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
+use swarm_types::{TaskState, Timestamp, UpdateState};
+
+/// Completes the `changes` of [`update_service`](crate::commands::update_service) for a write that
+/// is no rollback. Returns a warning if the update stays paused.
+pub fn carry_over_update(
+    state: &State,
+    old: &Service,
+    changes: &mut [Change],
+    now: Timestamp,
+) -> Option<String> {
+    let status = old.update.as_ref()?;
+    let updated = changes.iter_mut().find_map(|change| match change {
+        Change::Put { object: Object::Service(service), .. } => {
+            Some(std::sync::Arc::make_mut(service))
+        }
+        _ => None,
+    })?;
+
+    // A canary has its own stable spec.
+    if old.canary.is_some() || updated.canary.is_some() {
+        return None;
+    }
+
+    let keeps_tasks = keeps_tasks(old, updated);
+    match status.state {
+        UpdateState::Updating if keeps_tasks => {
+            updated.previous.clone_from(&old.previous);
+            updated.update.clone_from(&old.update);
+            updated.rollout.clone_from(&old.rollout);
+        }
+        UpdateState::Paused => updated.previous.clone_from(&old.previous),
+        // The current spec is one that has worked, or one that may still succeed.
+        UpdateState::Updating
+        | UpdateState::Completed
+        | UpdateState::RollbackStarted
+        | UpdateState::RollbackPaused
+        | UpdateState::RollbackCompleted => {}
+    }
+
+    if !old.is_paused() || !keeps_tasks {
+        return None;
+    }
+
+    let failing = state.tasks_of_service(old.id).find(|task| is_failing(state, old, task, now))?;
+    updated.update.clone_from(&old.update);
+    Some(format!(
+        "the update stays paused, because the new spec does not work in task {} yet; correct the \
+         spec, roll back, or try again with --force",
+        failing.id
+    ))
+}
+
+/// Returns the specs to which the service may return by itself after a further write.
+pub fn list_fallbacks(service: &Service) -> impl Iterator<Item = &StoredSpec> {
+    let is_unfinished = service
+        .update
+        .as_ref()
+        .is_some_and(|status| matches!(status.state, UpdateState::Updating | UpdateState::Paused));
+
+    let kept = if is_unfinished { service.previous.as_ref() } else { None };
+    [service.stable().unwrap_or(&service.current)].into_iter().chain(kept)
+}
+
+/// Whether each task with the current spec of `old` is also up to date in `updated`.
+fn keeps_tasks(old: &Service, updated: &Service) -> bool {
+    let template = |stored: &StoredSpec| {
+        new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16])
+    };
+
+    // A reload replaces no task, but needs an update of its own.
+    old.current.payload_versions == updated.current.payload_versions
+        && SpecDiff::of(&template(&old.current), &template(&updated.current))
+            == SpecDiff::Equivalent
+}
+
+/// Whether the task has the current spec, and shows that a further one would fail too.
+fn is_failing(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {
+    if !has_current_spec(state, task) {
+        return false;
+    }
+
+    // The restart policy allows no further attempt.
+    if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+        return !task.has_given_up_slot();
+    }
+
+    // A task without a node has stopped no other.
+    if !is_live(task) || is_unschedulable(task) {
+        return false;
+    }
+
+    // A program in a crash loop runs for a moment each time.
+    let has_failed = !task.failures.is_empty() || task.has_crashed();
+    match task.available_since() {
+        Some(since) => has_failed && now.since(since) < UpdateSettings::of(service).monitor,
+        None => has_failed || task.is_failing_check(),
+    }
+}

@@ -1,0 +1,85 @@
+//! Tests the writes that meet an update which has not succeeded.
+
+use super::*;
+use crate::world::label;
+
+/// None of these changes a task.
+const WRITES: [(&str, fn(&mut World)); 3] = [
+    ("repetition", |world| world.image("web", "broken")),
+    ("scaling", |world| world.scale("web", 4)),
+    ("label", |world| world.update("web", label("build", "2"))),
+];
+
+fn image_of(spec: &ServiceSpec) -> &str {
+    &spec.task_template.container_spec.as_ref().expect("the spec has a container").image
+}
+
+/// `web.1` runs the image `broken`, and the update still monitors it.
+fn updating(action: FailureAction) -> World {
+    let policy = configure(move |config| {
+        config.failure_action = Some(action);
+        config.delay = seconds(30);
+    });
+    let mut world = World::with_nodes(3).service_with("web", 3, policy).settled();
+
+    world.image("web", "broken");
+    world.settle();
+    world
+}
+
+fn paused() -> World {
+    let mut world = updating(FailureAction::Pause);
+    world.report("web.1", TaskState::Failed);
+    world.settle();
+    world
+}
+
+#[test]
+fn a_failed_update_returns_to_the_spec_that_has_worked() {
+    for (name, write) in &WRITES[..2] {
+        let mut world = updating(FailureAction::Rollback);
+
+        write(&mut world);
+        world.settle();
+        world.report("web.1", TaskState::Failed);
+        world.settle();
+
+        assert_eq!(image_of(&world.get("web").current.spec), "image:1", "{name}");
+    }
+}
+
+#[test]
+fn an_update_stays_paused_while_its_new_task_fails() {
+    for (name, write) in WRITES {
+        let mut world = paused();
+        let untouched = ["web.2", "web.3"].map(|slot| world.newest(slot).id);
+
+        write(&mut world);
+        world.settle();
+
+        assert!(world.update_status("web").starts_with("paused"), "{name}");
+        assert_eq!(["web.2", "web.3"].map(|slot| world.newest(slot).id), untouched, "{name}");
+    }
+}
+
+#[test]
+fn a_repetition_resumes_the_update_once_its_new_task_works() {
+    let mut world = paused();
+    world.settle_for(40);
+
+    world.image("web", "broken");
+    world.settle_for(120);
+
+    assert_eq!(world.update_status("web"), "completed: update completed");
+    assert_eq!(updated(&world, "web"), 3);
+}
+
+#[test]
+fn the_spec_of_a_paused_update_is_no_target_of_a_rollback() {
+    let mut world = paused();
+
+    world.image("web", "image:3");
+    world.rollback("web");
+
+    assert_eq!(image_of(&world.get("web").current.spec), "image:1");
+}
