@@ -33,7 +33,7 @@ pub(crate) struct PlacementRequest<'a> {
     host_addresses: Vec<IpAddr>,
     /// The nodes that the volumes or the image of the task rule out.
     pub(super) excluded_nodes: BTreeSet<NodeId>,
-    /// `full_disk.rs` decides this, except for a sidecar, which follows its primary.
+    /// `full_disk.rs` decides this.
     pub(super) accepts_full_disk: bool,
 }
 
@@ -71,7 +71,7 @@ impl<'a> PlacementRequest<'a> {
             network_drivers,
             host_addresses: template.bound_addresses.iter().copied().filter(is_reported).collect(),
             excluded_nodes: BTreeSet::new(),
-            accepts_full_disk: is_sidecar(&template.spec.service_labels),
+            accepts_full_disk: false,
             default_log_driver: driver.filter(|name| !name.is_empty()),
         }
     }

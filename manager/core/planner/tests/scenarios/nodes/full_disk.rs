@@ -1,6 +1,6 @@
 //! Tests that a node with a full disk keeps its tasks, and is the last resort for new ones.
 
-use crate::world::World;
+use crate::{sidecars::sidecar_of, world::World};
 use swarm_types::TaskState;
 
 const REASON: &str = "no suitable node (disk full on 1 node)";
@@ -67,4 +67,18 @@ fn an_update_stops_no_task_that_it_cannot_replace() {
             ("completed: update completed", 1)
         );
     }
+}
+
+#[test]
+fn a_sidecar_starts_with_its_primary_and_its_update_waits_for_space() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    set_full(&mut world, "n1", true);
+    let mut world = world.service_with("tls", 1, sidecar_of("web", 0)).settled();
+    let running = world.state.tasks_of_service(world.get("tls").id).next().map(|task| task.id);
+
+    world.image("tls", "image:2");
+    world.settle_for(10);
+
+    let task = running.and_then(|id| world.state.task(id)).expect("the sidecar has a task");
+    assert!(task.is_available(), "{}", world.tasks("tls"));
 }
