@@ -63,12 +63,18 @@ pub(super) fn add_data_warnings(
     });
     // No command waits for the first run of a schedule, so only the forecast shows its obstacle.
     let is_scheduled = written.clone().any(|service| service.schedule.is_some());
+    // A global service that loses all nodes has no pending task that a command could show.
+    let stored = state.service(id).map(|service| &service.current.spec.task_template.placement);
+    let moves_global_tasks = written.clone().any(|service| {
+        let spec = &service.current.spec;
+        spec.mode.global.is_some() && stored.is_some_and(|old| *old != spec.task_template.placement)
+    });
     let has_home = written
         .chain(state.service(id))
         .any(|service| group_claims(state, service).any(DataClaim::has_home));
     let has_data =
         has_home || state.tasks_of_service(id).any(|task| has_anonymous_data(state, task));
-    if !has_data && !is_scheduled {
+    if !has_data && !is_scheduled && !moves_global_tasks {
         return warning;
     }
 

@@ -46,7 +46,8 @@ pub struct PlacementForecast {
     pub failures: Vec<PlacementFailure>,
     /// The services with a failure that outlasts every outage, drain, move and other task.
     pub unplaceable: BTreeMap<ServiceId, LastingObstacle>,
-    /// Names the data that the new tasks leave behind or endanger.
+    /// Names the data that the new tasks leave behind or endanger, and the tasks that get no
+    /// successor.
     pub data_warnings: Vec<(ServiceId, String)>,
 }
 
@@ -130,6 +131,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
             departure_warnings(&preview.records, service),
             replacement_warnings(&preview.records, service),
             Vec::from_iter(autoscale_warning(state, service)),
+            Vec::from_iter(warn_of_no_node(state, service, &preview.templates)),
         ];
         forecast
             .data_warnings
@@ -137,6 +139,22 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     }
 
     PlacementForecast { unplaceable: preview.unplaceable, ..forecast }
+}
+
+/// A constraint that no node satisfies is the usual way to pause a global service. But a typing
+/// error has the same effect, and leaves no pending task that could show it.
+fn warn_of_no_node(state: &State, service: &Service, templates: &Templates) -> Option<String> {
+    let template = templates.get(service.current.template)?;
+    let is_global = service.current.spec.mode.global.is_some();
+    if !is_global || state.nodes().any(|node| template.fits(node)) {
+        return None;
+    }
+
+    let count = state.tasks_of_service(service.id).filter(|task| is_live(task)).count();
+    if count == 0 {
+        return None;
+    }
+    Some(format!("no node satisfies the new placement, so all tasks stop, {count} in total"))
 }
 
 fn kept_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {

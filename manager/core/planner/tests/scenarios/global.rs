@@ -155,3 +155,16 @@ fn an_update_ignores_an_overdue_task_on_an_excluded_node() {
     world.settle();
     assert_eq!(world.update_status("agent"), "updating: update in progress");
 }
+
+#[test]
+fn the_forecast_warns_if_a_running_service_loses_all_nodes() {
+    for (constraint, warnings) in [("node.hostname==n1", 0), ("node.hostname==typo", 1)] {
+        let mut world = World::with_nodes(2).global("agent").settled();
+
+        world.update("agent", crate::world::constrain(&[constraint]));
+
+        let id = world.get("agent").id;
+        let forecast = swarm_planner::scheduler::preview_placement(&world.state, &[id]);
+        assert_eq!(forecast.data_warnings.len(), warnings, "{constraint}");
+    }
+}
