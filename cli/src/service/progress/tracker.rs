@@ -6,7 +6,7 @@ use crate::error::CliError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_types::{
-    RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState,
+    FailureAction, RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState,
     status_text::reword_update_message,
 };
 
@@ -103,7 +103,7 @@ impl Tracker {
         let has_all_tasks = !(service.spec.mode.is_global() && is_updating(service));
         let is_verified =
             self.converged_at.is_some_and(|since| now.saturating_sub(since) >= self.monitor());
-        if has_all_tasks && is_verified {
+        if has_all_tasks && is_verified && !may_roll_back(service) {
             return self.report_convergence(name, out);
         }
         PollOutcome::Pending
@@ -310,6 +310,15 @@ impl Tracker {
     }
 }
 
+/// Whether the managers may still undo the update. A health check or an update delay lets them
+/// monitor for longer than the command does.
+fn may_roll_back(service: &Service) -> bool {
+    let action = service.spec.update_config.as_ref().and_then(|config| config.failure_action);
+    let state = service.update_status.as_ref().map(|status| status.state);
+
+    action == Some(FailureAction::Rollback) && state == Some(UpdateState::Updating)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -390,6 +399,22 @@ mod tests {
 
     fn replicated(replicas: u64) -> Value {
         json!({"Replicated": {"Replicas": replicas}})
+    }
+
+    #[test]
+    fn an_update_that_may_roll_back_is_awaited_beyond_the_monitor_period() {
+        for (action, expected) in [
+            (FailureAction::Pause, PollOutcome::Finished),
+            (FailureAction::Rollback, PollOutcome::Pending),
+        ] {
+            let mut service = service(&replicated(1), &json!({"State": "updating"}));
+            service.spec.update_config.get_or_insert_default().failure_action = Some(action);
+            let mut tracker = Tracker { converged_at: Some(Duration::ZERO), ..Tracker::default() };
+
+            let outcome = tracker.observe_service("web", &service, MONITOR, &mut Vec::new());
+
+            assert_eq!(outcome, expected);
+        }
     }
 
     #[test]

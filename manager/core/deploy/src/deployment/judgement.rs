@@ -10,7 +10,8 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_planner::{orchestrator::plan_job_cancellation, predicates::last_end};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{
-    RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase, status_text::has_failed_update,
+    FailureAction, RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase,
+    status_text::has_failed_update,
 };
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long
@@ -87,9 +88,11 @@ impl Judge<'_> {
 
         step.owns_update |= service.is_updating() && !observed.is_ready();
         // The updater may monitor a health check for longer, and its failure must still take the
-        // stack back.
-        let awaits_updater =
-            self.deployment.fallback.is_some() && step.owns_update && service.is_updating();
+        // stack or the service back.
+        let policy = service.current.spec.update_config.as_ref();
+        let may_roll_back = self.deployment.fallback.is_some()
+            || policy.and_then(|policy| policy.failure_action) == Some(FailureAction::Rollback);
+        let awaits_updater = may_roll_back && step.owns_update && service.is_updating();
 
         // A later step may be what elects the primary, such as a job that initiates a replica set.
         let have_all_begun =
