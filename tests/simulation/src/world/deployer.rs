@@ -52,7 +52,18 @@ pub(super) async fn run_clients(connector: Connector, has_ended: Arc<AtomicBool>
     };
     futures_util::future::join(admin.send_commands(&has_ended), deployer.send_commands(&has_ended))
         .await;
-    repeat(|| admin.remove_services()).await;
+
+    // A deployment whose client has timed out may start after the removal. Its job would replace
+    // its own run for ever, and the cluster would never be at rest.
+    loop {
+        repeat(|| admin.remove_services()).await;
+        tokio::time::sleep(REQUEST_TIMEOUT).await;
+
+        let path = format!("/services/{JOB}");
+        if matches!(admin.call("GET", &path, None).await, Some((404, _))) {
+            return;
+        }
+    }
 }
 
 /// Checks the step from one committed state to a later one.
