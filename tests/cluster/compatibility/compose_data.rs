@@ -120,8 +120,8 @@ pub(super) fn volume_of_a_removed_project_is_found(cluster: &Cluster) -> Result<
 
 pub(super) fn moved_folder_keeps_its_writer(cluster: &Cluster) -> Result<()> {
     let file = json!({"services": {"db": {"image": SLEEP, "volumes": ["./db:/data"]}}});
-    let run = |script: &str| run_script(cluster, DATA_HOST, script);
-    let compose = format!("DOCKER_HOST={} docker-compose", cluster.host(DATA_HOST).docker_url());
+    let run = |script: &str| run_script(cluster, 1, script);
+    let compose = format!("DOCKER_HOST={} docker-compose", cluster.host(1).docker_url());
     run(&format!(
         "mkdir -p /srv/old/notes/db; cd /srv/old/notes; echo '{file}' >compose.yaml; \
          echo row >db/rows; {compose} up --detach; mv /srv/old/notes /srv"
