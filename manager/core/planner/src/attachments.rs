@@ -304,6 +304,7 @@ pub(crate) fn reap_attachments(
     state: &State,
     tasks: &BTreeMap<TaskId, Arc<Task>>,
     reclaimed: &BTreeSet<TaskId>,
+    leader_since: Timestamp,
     now: Timestamp,
     changes: &mut Vec<Change>,
 ) -> Option<Timestamp> {
@@ -315,7 +316,7 @@ pub(crate) fn reap_attachments(
             changes.push(plan_orphaning(task, ADDRESS_TAKEN, now));
         } else if is_on_node(task) {
             let node = task.node_id.and_then(|id| state.node(id)).map(|n| &**n);
-            match orphan_decision(node, now) {
+            match orphan_decision(node, leader_since, now) {
                 OrphanDecision::Orphan(message) => changes.push(plan_orphaning(task, message, now)),
                 OrphanDecision::RecheckAt(at) => {
                     next_check = Some(next_check.map_or(at, |other: Timestamp| other.min(at)))

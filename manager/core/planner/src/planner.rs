@@ -346,8 +346,14 @@ impl Planner {
             self.loads.take_changed();
         }
 
-        self.dirty_set.attachments_due =
-            reap_attachments(state, &self.attachments, &reclaimed, now, &mut changes);
+        self.dirty_set.attachments_due = reap_attachments(
+            state,
+            &self.attachments,
+            &reclaimed,
+            self.leader_since,
+            now,
+            &mut changes,
+        );
         let removal_due = networks::delete_removed(state, now, &mut changes);
         let contest_due = end_contests(state, now, &mut changes);
         self.dirty_set.networks_due = removal_due.into_iter().chain(contest_due).min();

@@ -33,14 +33,21 @@ pub(crate) enum OrphanDecision {
 }
 
 /// Decides whether to orphan the tasks of a node. `None` stands for a deleted node.
-pub(crate) fn orphan_decision(node: Option<&Node>, now: Timestamp) -> OrphanDecision {
+///
+/// `leader_since` begins again after a step of the clock. Such a step makes a short absence look
+/// like a day, and the addresses of containers that still run would go to other tasks.
+pub(crate) fn orphan_decision(
+    node: Option<&Node>,
+    leader_since: Timestamp,
+    now: Timestamp,
+) -> OrphanDecision {
     match node {
         None => OrphanDecision::Orphan(NODE_DELETED),
         Some(node) if node.api.status.state == NodeState::Down => {
             // An unset `state_since` must not orphan the tasks at once.
             let since =
                 if node.state_since.is_zero() { node.api.updated_at } else { node.state_since };
-            let at = since.after(ORPHANED_AFTER);
+            let at = since.after(ORPHANED_AFTER).max(leader_since.after(NODE_RETURN_TIMEOUT));
             if now < at { OrphanDecision::RecheckAt(at) } else { OrphanDecision::Orphan(NODE_DOWN) }
         }
         Some(_) => OrphanDecision::Keep,
@@ -83,7 +90,7 @@ pub(crate) fn end_lost_tasks(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
 
         let node = pass.planning.node(task.node_id).map(|n| &**n);
-        match orphan_decision(node, now) {
+        match orphan_decision(node, pass.planning.leader_since, now) {
             OrphanDecision::Orphan(message) => pass.orphan(key, task, message),
             OrphanDecision::RecheckAt(at) => pass.recheck_at(at, key),
             OrphanDecision::Keep => reject_if_unfit(pass, key, task),

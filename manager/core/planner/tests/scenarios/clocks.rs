@@ -184,3 +184,21 @@ fn time_without_a_leader_does_not_count_against_the_progress_deadline() {
     world.settle_for(60);
     assert_eq!(world.update_status("web"), "completed: update completed");
 }
+
+#[test]
+fn a_step_of_the_clock_orphans_no_task_at_once() {
+    let mut world = World::with_nodes(2).service("web", 2).settled();
+    let node = world.node_id("n1");
+    let has_lost_task = |world: &World| {
+        world.state.tasks_of_node(node).any(|task| task.status.state == TaskState::Running)
+    };
+    world.down("n1");
+    world.settle_for(10);
+
+    world.elect_leader_after(30 * 24 * 3600);
+    world.settle_for(60);
+    assert!(has_lost_task(&world));
+
+    world.settle_for(61);
+    assert!(!has_lost_task(&world));
+}
