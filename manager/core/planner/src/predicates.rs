@@ -113,7 +113,7 @@ pub(crate) fn is_end_unconfirmed(task: &Task) -> bool {
 /// template.
 pub(crate) fn is_created_by_update(task: &Task, service: &Service) -> bool {
     task.is_part_of_update()
-        && task.spec == service.current.template
+        && service.is_target_template(task.spec)
         && service.rollout.as_ref().is_some_and(|rollout| task.created_at >= rollout.started)
 }
 

@@ -17,6 +17,7 @@ use crate::{
         template::new_template,
     },
 };
+use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{TaskState, Timestamp, UpdateState};
 
@@ -30,9 +31,7 @@ pub fn carry_over_update(
 ) -> Option<String> {
     let status = old.update.as_ref()?;
     let updated = changes.iter_mut().find_map(|change| match change {
-        Change::Put { object: Object::Service(service), .. } => {
-            Some(std::sync::Arc::make_mut(service))
-        }
+        Change::Put { object: Object::Service(service), .. } => Some(Arc::make_mut(service)),
         _ => None,
     })?;
 
@@ -41,32 +40,25 @@ pub fn carry_over_update(
         return None;
     }
 
-    let keeps_tasks = keeps_tasks(old, updated);
-    match status.state {
-        UpdateState::Updating if keeps_tasks => {
+    let effect = WriteEffect::of(old, updated);
+    match (status.state, effect) {
+        (UpdateState::Updating, WriteEffect::KeepsTasks) => continue_update(state, old, updated),
+        (UpdateState::Updating, WriteEffect::RestartsTasks) | (UpdateState::Paused, _) => {
             updated.previous.clone_from(&old.previous);
-            updated.update.clone_from(&old.update);
-            updated.rollout.clone_from(&old.rollout);
         }
-        UpdateState::Paused => updated.previous.clone_from(&old.previous),
         // The current spec is one that has worked, or one that may still succeed.
-        UpdateState::Updating
-        | UpdateState::Completed
-        | UpdateState::RollbackStarted
-        | UpdateState::RollbackPaused
-        | UpdateState::RollbackCompleted => {}
+        _ => {}
     }
 
-    if !old.is_paused() || !keeps_tasks {
+    if !old.is_paused() || effect != WriteEffect::KeepsTasks {
         return None;
     }
 
-    let failing = state.tasks_of_service(old.id).find(|task| is_failing(state, old, task, now))?;
+    let obstacle = find_resume_obstacle(state, old, now)?;
     updated.update.clone_from(&old.update);
     Some(format!(
-        "the update stays paused, because the new spec does not work in task {} yet; correct the \
-         spec, roll back, or try again with --force",
-        failing.id
+        "the update stays paused, because {obstacle}; correct the spec, roll back, or try again \
+         with --force"
     ))
 }
 
@@ -81,16 +73,64 @@ pub fn list_fallbacks(service: &Service) -> impl Iterator<Item = &StoredSpec> {
     [service.stable().unwrap_or(&service.current)].into_iter().chain(kept)
 }
 
-/// Whether each task with the current spec of `old` is also up to date in `updated`.
-fn keeps_tasks(old: &Service, updated: &Service) -> bool {
-    let template = |stored: &StoredSpec| {
-        new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16])
-    };
+/// What a write means for the tasks that had the current spec.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteEffect {
+    KeepsTasks,
+    /// The write only has `--force`.
+    RestartsTasks,
+    ChangesTasks,
+}
 
-    // A reload replaces no task, but needs an update of its own.
-    old.current.payload_versions == updated.current.payload_versions
-        && SpecDiff::of(&template(&old.current), &template(&updated.current))
-            == SpecDiff::Equivalent
+impl WriteEffect {
+    fn of(old: &Service, updated: &Service) -> Self {
+        // A reload replaces no task, but needs an update of its own.
+        if old.current.payload_versions != updated.current.payload_versions {
+            return Self::ChangesTasks;
+        }
+
+        let [mut before, after] = [&old.current, &updated.current].map(|stored| {
+            new_template(old.id, &stored.spec, &stored.payload_versions, &mut || [0; 16])
+        });
+        let is_forced = before.template.force_update != after.template.force_update;
+        before.template.force_update = after.template.force_update;
+
+        match SpecDiff::of(&before, &after) {
+            SpecDiff::Equivalent if is_forced => Self::RestartsTasks,
+            SpecDiff::Equivalent => Self::KeepsTasks,
+            SpecDiff::PlacementOnly | SpecDiff::Different => Self::ChangesTasks,
+        }
+    }
+}
+
+fn continue_update(state: &State, old: &Service, updated: &mut Service) {
+    updated.previous.clone_from(&old.previous);
+    updated.update.clone_from(&old.update);
+    updated.rollout.clone_from(&old.rollout);
+
+    // The planner may start a task of the old template until this write is committed.
+    let in_use = state.tasks_of_service(old.id).map(|task| task.spec);
+    let mut templates = BTreeSet::from_iter(in_use.filter(|spec| old.is_target_template(*spec)));
+    templates.insert(old.current.template);
+    templates.remove(&updated.current.template);
+
+    if let Some(rollout) = &mut updated.rollout {
+        rollout.earlier_templates = Vec::from_iter(templates);
+    }
+}
+
+/// Says why a resumed update would probably take a further working task down.
+fn find_resume_obstacle(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+    let tasks = || state.tasks_of_service(service.id);
+    if let Some(failing) = tasks().find(|task| is_failing(state, service, task, now)) {
+        return Some(format!("the new spec does not work in task {} yet", failing.id));
+    }
+
+    // A scaling has removed the slot that failed.
+    let mut live = tasks().filter(|task| is_live(task)).peekable();
+    let has_only_old_tasks =
+        live.peek().is_some() && !live.any(|task| has_current_spec(state, task));
+    if has_only_old_tasks { Some("no task shows that the new spec works".to_owned()) } else { None }
 }
 
 /// Whether the task has the current spec, and shows that a further one would fail too.

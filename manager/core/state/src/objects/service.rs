@@ -96,6 +96,14 @@ impl Service {
         self.canary.and(self.previous.as_ref())
     }
 
+    /// Whether the template is the current one, or was so during the running update. A new label
+    /// makes a new template, and the update must still judge the tasks that it has started.
+    #[must_use]
+    pub fn is_target_template(&self, template: SpecId) -> bool {
+        template == self.current.template
+            || self.rollout.as_ref().is_some_and(|own| own.earlier_templates.contains(&template))
+    }
+
     /// Includes a running rollback, and a canary that waits.
     #[must_use]
     pub fn is_updating(&self) -> bool {
@@ -215,6 +223,10 @@ pub struct Rollout {
     /// The start of the final monitor period. Unset while slots remain.
     #[serde(default)]
     pub last_slot_done: Timestamp,
+    /// The templates that this update had before an edit of the labels. Read them with
+    /// [`Service::is_target_template`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_templates: Vec<SpecId>,
 }
 
 /// Tells whether one stack file lists two services that write the same data. `docker stack deploy`

@@ -88,7 +88,7 @@ pub(crate) fn remaining_work(
     service: &Service,
 ) -> Option<UpdateWork> {
     let tasks = pass.tasks(key);
-    let is_current = |task: &Task| task.spec == service.current.template;
+    let is_current = |task: &Task| service.is_target_template(task.spec);
     let is_outdated = |task: &Task| !is_current(task) && pass.is_outdated(task);
     let desired = || tasks.iter().filter(|task| is_desired(task) && !task.is_draining());
 

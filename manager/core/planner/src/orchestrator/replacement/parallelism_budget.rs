@@ -93,7 +93,7 @@ fn held_urgency(
         // A move is over once its task has run, so a later crash holds back no cure.
         let is_starting = is_live(task) && is_before_first_run(task);
         let is_of_update =
-            is_updating && task.is_part_of_update() && task.spec == service.current.template;
+            is_updating && task.is_part_of_update() && service.is_target_template(task.spec);
         let is_moved = task.relocation_state() == Some(Moved);
         let done_at = match task.first_available_at() {
             Some(since) => Some(since),

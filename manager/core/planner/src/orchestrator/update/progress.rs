@@ -126,7 +126,7 @@ fn inspect_slot(
     for task in pass
         .tasks(key)
         .iter()
-        .filter(|task| task.is_part_of_update() && task.spec == service.current.template)
+        .filter(|task| task.is_part_of_update() && service.is_target_template(task.spec))
     {
         if settings.is_overdue(task, pass.planning) {
             slot.stuck = Some(overdue_reason(pass, task, settings));

@@ -3,12 +3,18 @@
 use super::*;
 use crate::world::label;
 
+type NamedWrite = (&'static str, fn(&mut World));
+
 /// None of these changes a task.
-const WRITES: [(&str, fn(&mut World)); 3] = [
+const WRITES: [NamedWrite; 3] = [
     ("repetition", |world| world.image("web", "broken")),
     ("scaling", |world| world.scale("web", 4)),
     ("label", |world| world.update("web", label("build", "2"))),
 ];
+
+const FORCED_WRITE: NamedWrite = ("force", |world| {
+    world.update("web", |spec| spec.task_template.force_update += 1);
+});
 
 fn image_of(spec: &ServiceSpec) -> &str {
     &spec.task_template.container_spec.as_ref().expect("the spec has a container").image
@@ -36,7 +42,7 @@ fn paused() -> World {
 
 #[test]
 fn a_failed_update_returns_to_the_spec_that_has_worked() {
-    for (name, write) in &WRITES[..2] {
+    for (name, write) in WRITES.into_iter().chain([FORCED_WRITE]) {
         let mut world = updating(FailureAction::Rollback);
 
         write(&mut world);
@@ -60,6 +66,20 @@ fn an_update_stays_paused_while_its_new_task_fails() {
         assert!(world.update_status("web").starts_with("paused"), "{name}");
         assert_eq!(["web.2", "web.3"].map(|slot| world.newest(slot).id), untouched, "{name}");
     }
+}
+
+#[test]
+fn an_update_stays_paused_after_a_scaling_has_removed_its_failed_slot() {
+    let mut world = paused();
+    world.scale("web", 1);
+    world.settle();
+    let last = world.state.tasks().find(|task| task.is_available()).map(|task| task.id);
+
+    world.update("web", label("build", "2"));
+    world.settle_for(10);
+
+    assert_eq!(updated(&world, "web"), 0, "{}", world.tasks("web"));
+    assert!(last.and_then(|id| world.state.task(id)).is_some_and(|task| task.is_available()));
 }
 
 #[test]
