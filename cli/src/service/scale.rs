@@ -6,8 +6,11 @@ use crate::cli::Cli;
 use crate::command_line::{Invocation, values};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
+use crate::query::escape;
 use crate::quorum::QuorumFlag;
+use crate::wait::outlast_outage;
 use swarm_types::autoscale::{AutoscalePolicy, explain_ignored_count};
+use swarm_types::{Service, UpdateState};
 
 /// Scales every service even if some fail, then waits for each unless `detach`.
 pub(super) async fn scale(
@@ -25,19 +28,46 @@ pub(super) async fn scale(
         match scale_one(service, replicas, quorum, cli).await {
             Ok(replicas) => {
                 print_line(&format!("{service} scaled to {replicas}"))?;
-                scaled.push(service);
+                scaled.push((service, replicas));
             }
             Err(failure) => failures.push(failure.context(service)),
         }
     }
 
-    if !detach
-        && let Err(failure) =
-            progress::wait_for_all(progress::WaitGoal::Convergence, &scaled, false, cli).await
-    {
-        failures.push(failure);
+    if detach {
+        return CliError::join(failures);
+    }
+
+    let names = Vec::from_iter(scaled.iter().map(|(service, _)| *service));
+    let waited = progress::wait_for_all(progress::WaitGoal::Convergence, &names, false, cli).await;
+    failures.extend(waited.err());
+
+    for (service, replicas) in scaled {
+        let confirmed = confirm_count(service, replicas, cli).await;
+        failures.extend(confirmed.err().map(|failure| failure.context(service)));
     }
     CliError::join(failures)
+}
+
+/// Fails if the rollback of an update that was under way has brought its earlier count back.
+async fn confirm_count(name: &str, requested: u64, cli: &Cli) -> CliResult {
+    let path = format!("/services/{}", escape(name));
+    let service: Service = outlast_outage(async || cli.api.get(&path).await).await?;
+
+    let is_rolled_back = service.update_status.is_some_and(|status| {
+        matches!(
+            status.state,
+            UpdateState::RollbackStarted
+                | UpdateState::RollbackPaused
+                | UpdateState::RollbackCompleted
+        )
+    });
+    match service.spec.mode.replicated.and_then(|mode| mode.replicas) {
+        Some(count) if is_rolled_back && count != requested => Err(CliError::new(format!(
+            "the rollback of an update has set the count back to {count}; scale the service again"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn specifier<'a>(arg: &'a str, invocation: &Invocation) -> CliResult<(&'a str, &'a str)> {
