@@ -50,7 +50,9 @@ pub(super) fn doctor_reports_a_later_writer(cluster: &Cluster) -> Result<()> {
     host.sh("ln -s books/db /srv/link")?.ok()?;
 
     let mounts = ["--volume=books_data:/named", "--volume=/srv/link:/bound"];
-    host.docker(&["run", "--detach", "--name=stray", mounts[0], mounts[1], SLEEP])?.ok()?;
+    let anonymous = "--volumes-from=books-anonymous-1";
+    let run = ["run", "--detach", "--name=stray", mounts[0], mounts[1], anonymous, SLEEP];
+    host.docker(&run)?.ok()?;
     let findings = diagnose()?;
     host.docker(&["rm", "--force", "stray"])?.ok()?;
 
@@ -60,6 +62,7 @@ pub(super) fn doctor_reports_a_later_writer(cluster: &Cluster) -> Result<()> {
     ] {
         ensure!(findings.contains(expected), "{findings}");
     }
+    ensure!(findings.contains("the task ledger_anonymous.1."), "{findings}");
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! Lists the paths of the host that the running containers can write to.
 
 use super::container_state::is_task;
+use serde_json::Value;
 use std::path::PathBuf;
-use swarm_engine::{ContainerListing, Engine, EngineError};
+use swarm_engine::{ContainerListing, Engine, EngineError, models::ContainerSummary};
 
 #[derive(Default)]
 pub(crate) struct WritableMount {
@@ -13,7 +14,7 @@ pub(crate) struct WritableMount {
     pub(crate) name: String,
     /// The path that the engine has mounted. For a volume that is its directory.
     pub(crate) source: PathBuf,
-    /// Set for a bind of a container that is no task. The operator may have moved its source since.
+    /// Set for a bind. The operator may have moved its source since.
     pub(crate) inside: Option<MountInContainer>,
 }
 
@@ -30,49 +31,48 @@ pub(crate) async fn list_writable_mounts(
 
     let mut writable = Vec::new();
     for container in &containers {
-        // A legacy link adds a name such as `/web/db`.
-        let mut names = container.names.iter().flatten().map(|name| name.trim_start_matches('/'));
-        let own_name = names.find(|name| !name.contains('/')).or(container.id.as_deref());
+        if !container.mounts.iter().flatten().any(|mount| mount.rw == Some(true)) {
+            continue;
+        }
 
-        for mount in container.mounts.iter().flatten() {
-            // A tmpfs has no source.
-            let source = mount.source.as_deref().unwrap_or_default();
-            if mount.rw != Some(true) || !source.starts_with('/') {
-                continue;
-            }
-
-            let volume = mount.name.as_deref().filter(|name| !name.is_empty());
-            let inside = if volume.is_none() && !is_task(container) {
-                let id = container.id.as_deref().unwrap_or_default();
-                locate_mount(engine, id, mount.destination.as_deref().unwrap_or_default()).await?
-            } else {
-                None
-            };
-
-            writable.push(WritableMount {
-                container: own_name.unwrap_or_default().to_owned(),
-                is_of_task: is_task(container),
-                name: volume.unwrap_or(source.trim_end_matches('/')).to_owned(),
-                source: source.into(),
-                inside,
-            });
+        // The list lacks the process, and the source of a volume that an image has declared.
+        let id = container.id.as_deref().unwrap_or_default();
+        if let Some(inspected) = engine.inspect_container(id).json().optional().await? {
+            writable.extend(describe_mounts(container, &inspected));
         }
     }
     Ok(writable)
 }
 
-/// Returns `None` if the container was removed meanwhile.
-async fn locate_mount(
-    engine: &Engine,
-    container_id: &str,
-    target: &str,
-) -> Result<Option<MountInContainer>, EngineError> {
-    let inspected = engine.inspect_container(container_id).json().optional().await?;
-    let pid = inspected.and_then(|container| container["State"]["Pid"].as_i64());
+fn describe_mounts(listed: &ContainerSummary, inspected: &Value) -> Vec<WritableMount> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
 
-    Ok(pid.map(|pid| MountInContainer {
-        container_id: container_id.to_owned(),
-        pid,
-        target: target.into(),
-    }))
+    let mut writable = Vec::new();
+    for mount in inspected["Mounts"].as_array().into_iter().flatten() {
+        // A tmpfs has no source.
+        let source = text(&mount["Source"]);
+        if mount["RW"] != true || !source.starts_with('/') {
+            continue;
+        }
+
+        let (name, inside) = if mount["Type"] == "volume" {
+            (text(&mount["Name"]), None)
+        } else {
+            let inside = MountInContainer {
+                container_id: text(&inspected["Id"]),
+                pid: inspected["State"]["Pid"].as_i64().unwrap_or_default(),
+                target: text(&mount["Destination"]).into(),
+            };
+            (source.trim_end_matches('/').to_owned(), Some(inside))
+        };
+
+        writable.push(WritableMount {
+            container: text(&inspected["Name"]).trim_start_matches('/').to_owned(),
+            is_of_task: is_task(listed),
+            name,
+            source: source.into(),
+            inside,
+        });
+    }
+    writable
 }
