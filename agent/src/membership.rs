@@ -191,6 +191,8 @@ pub enum UnlockError {
     Refused { status: u16, message: String },
     #[error("the manager of this node does not respond: {0}")]
     Unavailable(String),
+    #[error("the manager accepted the key and then exited; unlock it again after the repair: {0}")]
+    Exited(String),
 }
 
 /// `force` overrides `Manager`, `Locked` and `Containers`.

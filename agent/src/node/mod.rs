@@ -110,9 +110,21 @@ impl Membership for Node {
                 matches!(view.manager, ManagerView::Ready | ManagerView::None)
                     && view.state != LocalNodeState::Pending
             });
-            if timeout(UNLOCK_TIMEOUT, ready).await.is_err() {
-                tracing::info!("the manager was unlocked, and the node is not active yet");
+            if timeout(UNLOCK_TIMEOUT, ready).await.is_ok() {
+                return Ok(());
             }
+
+            // The key is only in the manager's memory, so its exit locks the node again.
+            let view = self.view.borrow().clone();
+            if view.manager == ManagerView::Locked {
+                return Err(UnlockError::Exited("see the log of swarm-agent".to_owned()));
+            }
+            if view.state == LocalNodeState::Error && self.manager_status().await.is_none() {
+                return Err(UnlockError::Exited(view.error));
+            }
+
+            // A quorum needs further managers to be unlocked.
+            tracing::info!("the manager was unlocked, and the node is not active yet");
             Ok(())
         })
     }

@@ -171,7 +171,7 @@ impl From<UnlockError> for ApiError {
             UnlockError::Refused { status, .. } => {
                 StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
             }
-            UnlockError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            UnlockError::Unavailable(_) | UnlockError::Exited(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
     }
