@@ -40,17 +40,17 @@ pub fn carry_over_update(
         return None;
     }
 
-    let effect = WriteEffect::of(old, updated);
+    let effect = TaskEffect::of(old, updated);
     match (status.state, effect) {
-        (UpdateState::Updating, WriteEffect::KeepsTasks) => continue_update(state, old, updated),
-        (UpdateState::Updating, WriteEffect::RestartsTasks) | (UpdateState::Paused, _) => {
+        (UpdateState::Updating, TaskEffect::Keep) => continue_update(state, old, updated),
+        (UpdateState::Updating, TaskEffect::Restart) | (UpdateState::Paused, _) => {
             updated.previous.clone_from(&old.previous);
         }
         // The current spec is one that has worked, or one that may still succeed.
         _ => {}
     }
 
-    if !old.is_paused() || effect != WriteEffect::KeepsTasks {
+    if !old.is_paused() || effect != TaskEffect::Keep {
         return None;
     }
 
@@ -75,18 +75,18 @@ pub fn list_fallbacks(service: &Service) -> impl Iterator<Item = &StoredSpec> {
 
 /// What a write means for the tasks that had the current spec.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum WriteEffect {
-    KeepsTasks,
+enum TaskEffect {
+    Keep,
     /// The write only has `--force`.
-    RestartsTasks,
-    ChangesTasks,
+    Restart,
+    Change,
 }
 
-impl WriteEffect {
+impl TaskEffect {
     fn of(old: &Service, updated: &Service) -> Self {
         // A reload replaces no task, but needs an update of its own.
         if old.current.payload_versions != updated.current.payload_versions {
-            return Self::ChangesTasks;
+            return Self::Change;
         }
 
         let [mut before, after] = [&old.current, &updated.current].map(|stored| {
@@ -96,9 +96,9 @@ impl WriteEffect {
         before.template.force_update = after.template.force_update;
 
         match SpecDiff::of(&before, &after) {
-            SpecDiff::Equivalent if is_forced => Self::RestartsTasks,
-            SpecDiff::Equivalent => Self::KeepsTasks,
-            SpecDiff::PlacementOnly | SpecDiff::Different => Self::ChangesTasks,
+            SpecDiff::Equivalent if is_forced => Self::Restart,
+            SpecDiff::Equivalent => Self::Keep,
+            SpecDiff::PlacementOnly | SpecDiff::Different => Self::Change,
         }
     }
 }
