@@ -145,7 +145,7 @@ fn a_locked_host_boots(cluster: &Cluster) -> Result<()> {
         })?;
         cluster.wait_ready(managers, 4 - managers)?;
     }
-    expect_stdout(cluster.swarm(1, &["update", "--autolock=false"])?, "Swarm updated.")?;
+    disable_autolock(cluster)?;
     cluster.until("the keys in plaintext again", TIMEOUT, || {
         ensure!(
             is_node_key_plaintext(cluster, 1)?
@@ -393,10 +393,18 @@ fn the_key_is_rotated(cluster: &Cluster) -> Result<()> {
 }
 
 fn autolock_is_turned_off(cluster: &Cluster) -> Result<()> {
-    expect_stdout(cluster.swarm(1, &["update", "--autolock=false"])?, "Swarm updated.")?;
+    disable_autolock(cluster)?;
     wait_for_data_keys_sealed(cluster, false)?;
     restart(cluster, 3)?;
     cluster.until("the manager to respond again", TIMEOUT, || expect_serving(cluster, 3))
+}
+
+fn disable_autolock(cluster: &Cluster) -> Result<()> {
+    let output = cluster.swarm(1, &["update", "--autolock=false"])?;
+
+    ensure!(output.stderr.contains("Keep the former unlock key"), "{output}");
+    ensure!(output.ok()? == "Swarm updated.");
+    Ok(())
 }
 
 fn root(cluster: &Cluster, number: u8) -> Result<String> {
