@@ -124,7 +124,7 @@ swarm alert silence web --for 3d
 echo password | swarm registry login --stack shop --username shop --password-stdin 127.0.0.1:9
 CF_DNS_API_TOKEN=token swarm route zone set --provider cloudflare example.com
 echo 'http: {middlewares: {small: {buffering: {maxRequestBodyBytes: 1000}}}, serversTransports: {named: {serverName: shop}}}' >"$scratch/dynamic.yml"
-swarm route import --yes "$scratch/dynamic.yml" -- --entrypoints.public.address=:443 --entrypoints.public.http.tls
+swarm route import --yes --force "$scratch/dynamic.yml" -- --entrypoints.public.address=:443 --entrypoints.public.http.tls
 cat >"$scratch/shop.yml" <<'END'
 services:
   migrate:
