@@ -2,6 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    process::Stdio,
     sync::Arc,
     time::Duration,
 };
@@ -19,7 +20,7 @@ use swarm_types::{
     ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState,
     TaskStatus,
 };
-use tokio::process::Command;
+use tokio::{io::AsyncReadExt, process::Command};
 
 /// A loaded two-core machine has needed a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -52,6 +53,22 @@ impl Fixture {
         let output = Command::new("docker").args(["-H", &self.host]).args(args).output().await;
         let output = output.expect("docker runs");
         assert!(output.status.success(), "docker {args:?}: {output:?}");
+    }
+
+    /// Returns when the engine has published this event of the container, also before the call.
+    pub(crate) async fn wait_for_event(&self, container: &str, event: &str) {
+        let mut events = Command::new("docker")
+            .args(["-H", &self.host, "events", "--since", "1"])
+            .args(["--filter", &format!("container={container}")])
+            .args(["--filter", &format!("event={event}")])
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("docker runs");
+        let mut output = events.stdout.take().expect("the output is piped");
+
+        let first_byte = tokio::time::timeout(DEADLINE, output.read_u8()).await;
+        assert!(matches!(first_byte, Ok(Ok(_))), "no event {event}: {first_byte:?}");
     }
 
     /// Uses the records in `dir`, which may come from an earlier process.

@@ -9,6 +9,9 @@ use swarm_types::{
 
 const SLEEP: &str = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
 
+/// Starts one child after another that runs out of memory, and fails on `SIGUSR1`.
+const HUNGRY_CHILDREN: &str = "trap 'exit 137' USR1; while :; do (text=x; while :; do text=$text$text; done); sleep 0.1; done";
+
 #[tokio::test]
 #[ignore = "needs a host"]
 async fn a_task_runs_stops_and_is_forgotten() {
@@ -118,7 +121,7 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
             ..ContainerSpec::default()
         },
     );
-    let mut hungry = spec(109, "text=x; while :; do text=$text$text; done");
+    let mut hungry = spec(109, HUNGRY_CHILDREN);
     hungry.template.resources =
         serde_json::from_str(r#"{"Limits": {"MemoryBytes": 16777216}}"#).expect("resources");
     let tasks = [task(&checked, 1), task(&hungry, 2)];
@@ -133,9 +136,17 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
     // A restarted worker inspects each container at once.
     fixture.restart().await;
     fixture.assign(vec![checked, hungry], tasks.to_vec()).await;
+
+    // containerd 1.6 reports the kernel's kill and the exit separately. If the exit comes first,
+    // Docker 20.10 never sets `OOMKilled`. So the task ends only after the engine knows of a kill.
+    let running = fixture.reaches(tasks[1].id, TaskState::Running).await;
+    let hungry_id = running.container_status.expect("it has a container").container_id;
+    fixture.wait_for_event(&hungry_id, "oom").await;
+    fixture.run_docker(&["kill", "--signal", "USR1", &hungry_id]).await;
     let killed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
     assert_eq!(killed.err, "task: non-zero exit (137)");
     assert!(killed.cause.expect("it has a cause").oom_killed);
+
     // This fails unless the container is still paused.
     fixture.run_docker(&["unpause", &id]).await;
     fixture.reaches(tasks[0].id, TaskState::Running).await;
