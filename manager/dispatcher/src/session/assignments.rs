@@ -18,7 +18,7 @@ use std::sync::Arc;
 use swarm_access::proofs::TaskProof;
 use swarm_protocol::{
     AssignedHooks, AssignedProbe, AssignedTask, Assignment, EndpointsRemoved, Generation,
-    NodeConfig, PayloadDelta, RecordedCheck, restriction::Restriction,
+    NodeConfig, PayloadDelta, RecordedCheck, StatusReport, restriction::Restriction,
 };
 use swarm_state::{State, Task};
 use swarm_types::{
@@ -56,6 +56,8 @@ pub(crate) struct SentAssignments {
     new_drain: Option<(EndpointsRemoved, Vec<TaskId>)>,
     /// Whether the shutdown of a drained task still has to be sent.
     has_released: bool,
+    /// Tasks that the next assignment repeats, because the agent is behind their stored state.
+    lagging: BTreeSet<TaskId>,
 }
 
 /// The parts of a task whose change makes the session send it again.
@@ -110,6 +112,27 @@ impl SentAssignments {
         self.has_released = true;
     }
 
+    /// Lets the next assignment repeat each task whose report is behind its stored state. Returns
+    /// whether there is one.
+    ///
+    /// A session sends no progress of a task, because the agent is its source. But a power cut can
+    /// take the agent's record while its last report is still on the way to the leader. The leader
+    /// then refuses all reports of earlier states, and so confirms no restart.
+    pub(super) fn mark_lagging(&mut self, state: &State, reports: &[StatusReport]) -> bool {
+        for report in reports {
+            // The end of a task is always sent.
+            let is_live = self.tasks.get(&report.task_id).is_some_and(|sent| !sent.has_ended);
+            let is_behind = state
+                .task(report.task_id)
+                .is_some_and(|stored| report.status.state < stored.status.state);
+            if is_live && is_behind {
+                self.lagging.insert(report.task_id);
+            }
+        }
+
+        !self.lagging.is_empty()
+    }
+
     /// The log index up to which network changes were processed.
     pub(crate) fn processed(&self) -> u64 {
         self.networks.until
@@ -154,7 +177,7 @@ impl SentAssignments {
         let generation = Generation::of(state.applied())
             .max(self.generation.unwrap_or(Generation::of(self.initial_index)));
 
-        if update.only_networks && !self.has_released {
+        if update.only_networks && !self.has_released && self.lagging.is_empty() {
             self.networks = update.cursor;
             if update.delta.is_empty() {
                 return None;
@@ -168,6 +191,7 @@ impl SentAssignments {
         }
 
         self.has_released = false;
+        let lagging = std::mem::take(&mut self.lagging);
         let mut desired: BTreeMap<TaskId, AssignedTask> = state
             .tasks_of_node(node_id)
             .filter(|t| t.status.state >= TaskState::Assigned && runs_container(state, t))
@@ -178,7 +202,9 @@ impl SentAssignments {
         let NetworkUpdate { delta: networks, complete, cursor, .. } = update;
         let from = if complete { None } else { self.generation };
         let is_changed = |task: &AssignedTask| {
-            from.is_none() || self.tasks.get(&task.id) != Some(&SentTask::of(task))
+            from.is_none()
+                || lagging.contains(&task.id)
+                || self.tasks.get(&task.id) != Some(&SentTask::of(task))
         };
         let changed: Vec<AssignedTask> =
             desired.values().filter(|task| is_changed(task)).cloned().collect();

@@ -432,6 +432,11 @@ impl Session {
                         if reports_clock_fault {
                             self.send(&FromManager::Clock(self.shared.link.clock())).await?;
                         }
+                        if let FromAgent::Statuses { reports, .. } = &message
+                            && sent.mark_lagging(&self.shared.store.state(), reports)
+                        {
+                            wake.notify_one();
+                        }
 
                         match message {
                             FromAgent::Applied { generation } => {

@@ -309,6 +309,26 @@ async fn of_two_reports_of_one_task_in_one_commit_the_later_counts() {
     assert_eq!((status.state, status.message.as_str()), (TaskState::Preparing, "late"));
 }
 
+/// The host lost power after it had reported the start, and the leader stored that report only
+/// after the next session had begun.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reports_an_earlier_state_learns_the_stored_one() {
+    let world = world().await;
+    put(&world.store, Actor::Planner, vec![Object::Task(Arc::new(task(1, node(1))))]).await;
+    let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
+    assert_eq!(agent.receive_assignment().await.tasks[0].recorded_state, TaskState::Assigned);
+
+    let id = task(1, node(1)).id;
+    let mut started = (**world.store.state().task(id).expect("the task")).clone();
+    started.status.state = TaskState::Running;
+    put(&world.store, Actor::Agent, vec![Object::Task(Arc::new(started))]).await;
+
+    agent.send(statuses_of(1, 1, TaskState::Starting, "restarting")).await;
+    let correction = agent.receive_assignment().await;
+    let states = Vec::from_iter(correction.tasks.iter().map(|task| (task.id, task.recorded_state)));
+    assert_eq!(states, [(id, TaskState::Running)]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_registration_wins_over_a_concurrent_timeout() {
     let world = world().await;
