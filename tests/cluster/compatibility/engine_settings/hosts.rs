@@ -4,6 +4,7 @@ use anyhow::Result;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
@@ -74,7 +75,13 @@ impl NameServer {
             while let Some(socket) = shared.upgrade() {
                 let Ok((length, client)) = socket.recv_from(&mut query) else { continue };
                 let Some(response) = answer(&query[..length]) else { continue };
-                socket.send_to(&response, client).expect("the client is a neighbour");
+
+                match socket.send_to(&response, client) {
+                    Ok(_) => {}
+                    // Without `ip-masq` a query has the address of its container.
+                    Err(error) if error.kind() == ErrorKind::NetworkUnreachable => {}
+                    Err(error) => panic!("the name server cannot respond to {client}: {error}"),
+                }
             }
         });
         Ok(Self { _socket: socket })

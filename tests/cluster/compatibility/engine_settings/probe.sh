@@ -12,7 +12,8 @@ done
 wait
 echo "host-gateway: $(awk '$2 == "outer" { print $1 }' /etc/hosts)"
 
-echo "open files: $(ulimit -Sn) $(ulimit -Hn)"
+# The soft limit of this shell is not reliable; see findings/runc-exec-open-files.sh.
+echo "open files: $(awk '/^Max open files/ { print $4, $5 }' /proc/1/limits)"
 echo "shared memory: $(df /dev/shm | awk 'END { print $2 }')"
 echo "own cgroup namespace: $(succeeds grep -qE '^(0:|[0-9]+:memory):/$' /proc/self/cgroup)"
 grep -E '^(NoNewPrivs|Seccomp|CapBnd):' /proc/1/status
