@@ -44,11 +44,13 @@ run_ignored_tests() (
 )
 
 # Builds with an optimized manager and simulation into $optimized. The programs are copied, because the next build restores the others.
+# An unchanged copy stays, because a test that runs meanwhile starts its own program again.
 optimized=$target/optimized
 build_optimized() {
 	build_programs --package swarm-simulation --config .config/optimized.toml && (
 		cd "$target/debug" &&
-			install -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-backup swarm-simulation testbed cluster-tests chaos
+			install --compare -D -t "$optimized" swarm swarm-agent swarm-manager swarm-proxy swarm-backup swarm-simulation testbed \
+				cluster-tests chaos
 	)
 }
 
