@@ -110,7 +110,16 @@ enum StoredValue {
     Scalar(Scalar),
     Float(f64),
     List(Vec<Self>),
-    Map(BTreeMap<Scalar, Self>),
+    Map(BTreeMap<StoredKey, Self>),
+}
+
+/// The key of a stored map, which may be a tuple, a struct or a variant with data.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(untagged)]
+enum StoredKey {
+    Scalar(Scalar),
+    List(Vec<Self>),
+    Map(BTreeMap<Self, Self>),
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

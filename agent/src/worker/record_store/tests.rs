@@ -163,7 +163,8 @@ fn golden_task_records_load() {
                 && task["Status"]["State"] == "running"
                 && task["Spec"]["ContainerSpec"].is_object()
         });
-        assert_eq!(tasks.len(), 4);
+        assert!(tasks.len() >= 4, "each recording has at least four tasks on its worker");
+
         for task in tasks {
             let id: TaskId = task["ID"].as_str().expect("text").parse().expect("an id");
             let record = &stored.records[&id];
