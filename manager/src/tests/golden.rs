@@ -22,10 +22,12 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
         let dir = tempfile::tempdir()?;
         golden.unpack("manager", dir.path())?;
         let state = load_state(dir.path(), &golden.read_text("unlock-key")?.parse()?).await?;
+
         assert_eq!(
             state.secret_named("password").unwrap().spec.data,
             b"password\n".to_vec().into()
         );
+
         let world = World::new(state);
         for kind in ["swarm", "nodes", "services", "tasks", "networks", "secrets", "configs"] {
             let query = if kind == "tasks" {
@@ -33,6 +35,7 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
             } else {
                 String::new()
             };
+
             // `ManagerStatus` comes from a running Raft member.
             golden.expect_objects(
                 kind,
@@ -40,6 +43,7 @@ async fn golden_manager_directories_show_the_recorded_objects() -> Result<()> {
                 &["ManagerStatus"],
             )?;
         }
+
         for path in golden.extension_responses()?.keys() {
             golden.expect_extension_response(path, &world.admin.get(path).await.1)?;
         }
