@@ -20,6 +20,9 @@ pub type Check<T> = (&'static str, fn(&T) -> Result<()>);
 
 /// The hosts and other resources that the checks of a scenario share.
 pub trait Fixture: Sync {
+    /// A check on this fixture that takes longer has hung.
+    const CHECK_TIMEOUT: Duration = CHECK_TIMEOUT;
+
     /// The end of every daemon's log, shown when a check fails.
     fn logs(&self) -> String;
 
@@ -188,8 +191,8 @@ fn run_check<T: Fixture>(fixture: &T, check: fn(&T) -> Result<()>) -> Result<()>
     thread::scope(|scope| {
         let (done_tx, done_rx) = mpsc::channel();
         scope.spawn(move || done_tx.send(catch_panic(|| check(fixture))));
-        done_rx.recv_timeout(CHECK_TIMEOUT).unwrap_or_else(|_| {
-            println!("the check did not end within {CHECK_TIMEOUT:?}\n{}", fixture.logs());
+        done_rx.recv_timeout(T::CHECK_TIMEOUT).unwrap_or_else(|_| {
+            println!("the check did not end within {:?}\n{}", T::CHECK_TIMEOUT, fixture.logs());
             std::process::exit(1)
         })
     })

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 use swarm_testkit::{
     BUSYBOX, Cluster, DockerRelease, Host, Output, Request, Response, Testbed, run_with_timeout,
 };
@@ -17,6 +18,9 @@ pub(super) const MANAGER: u8 = 1;
 pub(super) const WORKER: u8 = 2;
 /// This host is not in the swarm.
 const COMPOSE_HOST: u8 = 3;
+
+/// After two failures of a slot, a deployment verifies it for up to five minutes.
+const CLIENT_TIMEOUT: Duration = LONG_TIMEOUT.saturating_add(Duration::from_secs(300));
 
 const REGISTRY_PORT: u16 = 5000;
 /// Has each version of the image, with and without a `VOLUME`. No project names it.
@@ -44,6 +48,9 @@ pub(super) struct Hosts {
 }
 
 impl Fixture for Hosts {
+    /// The lives wait for each other at each reboot, so their longest deployments add up.
+    const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
+
     fn logs(&self) -> String {
         self.cluster.logs()
     }
@@ -169,7 +176,7 @@ impl Hosts {
         };
 
         command.args(arguments);
-        run_with_timeout(command, LONG_TIMEOUT, None)
+        run_with_timeout(command, CLIENT_TIMEOUT, None)
     }
 
     /// Cuts the power of `nodes` and of the host of Compose, and boots them again.
