@@ -241,18 +241,13 @@ fn manager_exits_without_its_state(cluster: &Cluster) -> Result<()> {
     let agent = cluster.agent(2);
     let manager = agent.manager().context("no manager runs")?;
     agent.stop()?;
-    // The tmpfs of the secrets and that of the unlocked keys are mount points, and stay.
-    cluster
-        .host(2)
-        .sh(&format!(
-            "find '{}' -mindepth 1 ! -name files ! -name certificates.open -delete",
-            agent.state_dir().display()
-        ))?
-        .ok()?;
+
+    agent.delete_state()?;
     cluster.until("the end of the manager", TIMEOUT, || {
         ensure!(!manager.alive(), "it still runs");
         Ok(())
     })?;
+
     agent.start_again()?;
     cluster.init(2)
 }

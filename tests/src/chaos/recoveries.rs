@@ -76,11 +76,8 @@ fn delete_state(cluster: &Cluster, host: u8) -> Result<String> {
     let former = node_id(agent)?;
     agent.kill()?;
     let manager = agent.manager();
-    // The directory and the tmpfs of the secrets in it are mount points, and stay.
-    cluster
-        .host(host)
-        .sh(&format!("find '{}' -mindepth 1 ! -name files -delete", agent.state_dir().display()))?
-        .ok()?;
+
+    agent.delete_state()?;
     cluster.until("the end of the manager", RECOVERY_TIMEOUT, || {
         ensure!(
             !manager.as_ref().is_some_and(|manager| manager.alive()),
@@ -88,6 +85,7 @@ fn delete_state(cluster: &Cluster, host: u8) -> Result<String> {
         );
         Ok(())
     })?;
+
     agent.start_again()?;
     Ok(former)
 }

@@ -253,6 +253,24 @@ impl AgentProcess {
         })
     }
 
+    /// Empties the state directory of an agent that has exited. Its manager may still run.
+    pub fn delete_state(&self) -> Result<()> {
+        // The tmpfs of the secrets and that of the unlocked keys are mount points, and stay.
+        let script = format!(
+            "find '{}' -mindepth 1 ! -name files ! -name certificates.open -delete",
+            self.state_dir().display()
+        );
+        let delete = || self.host.sh(&script)?.ok().map(drop);
+        let Some(manager) = self.manager() else { return delete() };
+
+        // A file that the manager writes meanwhile would keep its directory from being deleted.
+        manager.signal(Signal::SIGSTOP)?;
+        let deleted = delete();
+        manager.signal(Signal::SIGCONT)?;
+
+        deleted
+    }
+
     pub fn api(&self, request: &Request) -> Result<Response> {
         self.host.unix_request(&self.socket(), request)
     }
