@@ -3,7 +3,6 @@
 //! Setting up hosts takes longer than most checks, so the checks of one subject share them. Each
 //! check has a name and a result of its own. The runner starts every scenario in its own process.
 
-use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::thread;
@@ -143,45 +142,49 @@ fn run_checks<T: Fixture>(
                 Some(reason) => Outcome::Skipped(reason.to_string()),
                 None => Outcome::Failed(format!("could not set up its hosts: {error:#}")),
             };
-            return checks
-                .iter()
-                .for_each(|(name, _)| report(name, outcome.clone(), start.elapsed()));
+            for (name, _) in checks {
+                report(name, outcome.clone(), start.elapsed());
+            }
+            return;
         }
     };
-    let mut failed: Option<&'static str> = None;
+
+    let mut last_not_passed: Option<&'static str> = None;
     for (number, (name, check)) in (1..).zip(checks) {
-        if let Some(failed) = failed.filter(|_| order == CheckOrder::Sequence) {
-            report(
-                name,
-                Outcome::Skipped(format!("it builds on \"{failed}\", which did not pass")),
-                Duration::ZERO,
-            );
+        if let (CheckOrder::Sequence, Some(earlier)) = (order, last_not_passed) {
+            let reason = format!("it builds on \"{earlier}\", which did not pass");
+            report(name, Outcome::Skipped(reason), Duration::ZERO);
             continue;
         }
+
         let start = Instant::now();
-        let check_teardown = |()| {
-            fixture
-                .testbed()
-                .filter(|_| number == checks.len())
-                .map_or(Ok(()), Testbed::check_routes)
-        };
-        let outcome = match run_check(&fixture, *check).and_then(check_teardown) {
-            Ok(()) => Outcome::Passed,
-            Err(error) if error.is::<MissingPrerequisite>() => {
-                failed = Some(name);
-                Outcome::Skipped(format!("{error:#}"))
-            }
-            Err(error) => {
-                failed = Some(name);
-                let mut text = format!("{error:#}");
-                // Many errors already include the logs.
-                if !text.contains("\n---- ") {
-                    let _ = write!(text, "\n{}", fixture.logs());
-                }
-                Outcome::Failed(text)
-            }
-        };
-        report(name, outcome, start.elapsed());
+        let mut result = run_check(&fixture, *check);
+        let is_last = number == checks.len();
+        if is_last && result.is_ok() {
+            result = fixture.testbed().map_or(Ok(()), Testbed::check_routes);
+        }
+
+        if result.is_err() {
+            last_not_passed = Some(name);
+        }
+        report(name, to_outcome(&fixture, result), start.elapsed());
+    }
+}
+
+/// The outcome of a check with this result. A failure includes the logs of the fixture.
+fn to_outcome(fixture: &impl Fixture, result: Result<()>) -> Outcome {
+    let Err(error) = result else {
+        return Outcome::Passed;
+    };
+
+    let text = format!("{error:#}");
+    if error.is::<MissingPrerequisite>() {
+        Outcome::Skipped(text)
+    } else if text.contains("\n---- ") {
+        // Many errors already include the logs.
+        Outcome::Failed(text)
+    } else {
+        Outcome::Failed(format!("{text}\n{}", fixture.logs()))
     }
 }
 

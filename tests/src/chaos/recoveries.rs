@@ -116,9 +116,11 @@ fn force_new_cluster(cluster: &Cluster, host: u8) -> Result<()> {
     cluster.until("a read", RECOVERY_TIMEOUT, || {
         cluster.api(host, &Request::get("/services"))?.ok()
     })?;
+
     cluster.host(host).disconnect()?;
     cluster.swarm(host, &["init", "--force-new-cluster"])?.ok()?;
     cluster.host(host).reconnect()?;
+
     for other in other_managers(cluster, host) {
         cluster.until("the end of the old cluster", RECOVERY_TIMEOUT, || {
             cluster.swarm(other, &["reconnect", cluster.host(host).hostname()])?.ok()?;
@@ -129,6 +131,7 @@ fn force_new_cluster(cluster: &Cluster, host: u8) -> Result<()> {
             Ok(())
         })?;
     }
+
     for other in other_managers(cluster, host) {
         // The disk has no space for the states of many runs.
         let script =
@@ -148,6 +151,7 @@ fn restore_in_place(cluster: &Cluster, host: u8) -> Result<()> {
     cluster.until("a backup", RECOVERY_TIMEOUT, || {
         cluster.swarm(host, &["backup", "--passphrase-file", &passphrase, &backup])?.ok()
     })?;
+
     let former: Vec<_> = (1..=manager_count(cluster))
         .map(|manager| delete_state(cluster, manager))
         .collect::<Result<_>>()?;
@@ -158,6 +162,7 @@ fn restore_in_place(cluster: &Cluster, host: u8) -> Result<()> {
             &["restore", "--advertise-addr", &address, "--passphrase-file", &passphrase, &backup],
         )?
         .ok()?;
+
     former.iter().try_for_each(|node| remove_node(cluster, host, node))?;
     other_managers(cluster, host).try_for_each(|other| cluster.join(other, Role::Manager))
 }

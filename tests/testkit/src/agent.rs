@@ -130,18 +130,18 @@ impl AgentProcess {
     /// Returns the command that starts the agent, for tests that expect it to fail.
     pub fn command(&self) -> Result<Command> {
         let bin_dir = self.options.bin_dir.clone().map_or_else(bin_dir, Ok)?;
+        let docker_url = self.options.docker_host.clone().unwrap_or_else(|| self.host.docker_url());
+
         let mut command = self.host.command(bin_dir.join("swarm-agent"));
         command
             .arg("--state-dir")
             .arg(self.state_dir())
-            .args([
-                "--host",
-                &self.url(),
-                "--docker-host",
-                &self.options.docker_host.clone().unwrap_or_else(|| self.host.docker_url()),
-            ])
+            .args(["--host", &self.url(), "--docker-host", &docker_url])
             .arg("--manager-bin")
             .arg(bin_dir.join("swarm-manager"));
+        // As in the systemd unit.
+        command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
+
         if let Some(hostname) = &self.options.hostname {
             command.args(["--hostname", hostname]);
         }
@@ -151,8 +151,7 @@ impl AgentProcess {
         if !self.options.image_gc {
             command.arg("--image-gc-threshold=0");
         }
-        // As in the systemd unit.
-        command.env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200");
+
         command
             .args(&self.options.extra_args)
             .envs(self.options.env.iter().map(|(name, value)| (name, value)));
@@ -166,6 +165,7 @@ impl AgentProcess {
         if let Some(mut ended) = self.running().take() {
             ended.child.wait()?;
         }
+
         let mut child = spawn_daemon(self.command()?, &self.log())?;
         let ready = wait::until("a response from the agent", TIMEOUT, || {
             if let Some(status) = child.try_wait()? {
@@ -174,6 +174,7 @@ impl AgentProcess {
             self.api(&Request::get("/_ping"))?.ok()?;
             Ok(Ok(()))
         });
+
         let context = || format!("agent of {}:\n{}", self.host.name(), tail(&self.log(), 30));
         match ready {
             Ok(Ok(())) => {}
@@ -184,6 +185,7 @@ impl AgentProcess {
                 return Err(error.context(context()));
             }
         }
+
         let process = find_in_host(&child, OsStr::new("swarm-agent"))?;
         *self.running() = Some(RunningAgent { child, process });
         Ok(())
