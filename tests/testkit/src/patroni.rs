@@ -45,6 +45,7 @@ pub struct MemberHosts {
 /// Waits until all members are healthy, and Patroni has a replica that it may promote.
 pub fn wait_for_members(cluster: &Cluster) -> Result<MemberHosts> {
     cluster.until("the members of Patroni", TIMEOUT, || {
+        ensure_etcd_passes_checks(cluster)?;
         for service in ["pg_etcd", "pg_db"] {
             let healthy = cluster.running_tasks(service)?.len();
             ensure!(healthy == 3, "{service} has {healthy} healthy tasks");
@@ -55,6 +56,19 @@ pub fn wait_for_members(cluster: &Cluster) -> Result<MemberHosts> {
         ensure!(states == "streaming\nstreaming", "the replicas are {states:?}");
         Ok(MemberHosts { primary, synchronous: find_member(cluster, "sync")? })
     })
+}
+
+/// After a partition, a member may have failed two checks and be about to fail the third. The
+/// managers still call it healthy then, so this asks the engines.
+fn ensure_etcd_passes_checks(cluster: &Cluster) -> Result<()> {
+    // The baseline of the benchmark has no health check.
+    let format = "{{with .State.Health}}{{.FailingStreak}}{{else}}0{{end}}";
+
+    for (host, id) in cluster.containers("pg_etcd")? {
+        let failures = cluster.host(host).docker(&["inspect", "--format", format, &id])?.ok()?;
+        ensure!(failures == "0", "etcd on h{host} has failed its last {failures} checks");
+    }
+    Ok(())
 }
 
 fn find_member(cluster: &Cluster, role: &str) -> Result<u8> {
