@@ -55,8 +55,9 @@ impl<T> RouteTable<T> {
     ///
     /// An application may read a path with `%2F`, `;` or `\` as another path, and a query with `;`
     /// as another query. If such a reading has a guarded or closed route, the request takes that
-    /// route. If the readings have different guards, or if `..` or `//` leads a reading out of all
-    /// routes, the request has no route. Neither has a request that exhausts its meter.
+    /// route. If the readings have different guards, or if `..`, `//` or the other query leads a
+    /// reading out of all routes, the request has no route. Neither has a request that exhausts its
+    /// meter.
     #[must_use]
     pub fn find(&self, request: &RequestHead<'_>) -> Option<&T> {
         let value = self.compare_readings(request);
@@ -90,7 +91,15 @@ impl<T> RouteTable<T> {
         let other_paths = alternative_paths(path, request.meter);
         let other_query = alternative_query(literal.query);
         for reading in combine_readings(literal, &other_paths, other_query.as_deref()) {
-            let Some(other) = find_entry(reading) else { continue };
+            let Some(other) = find_entry(reading) else {
+                // A rule such as `!Query(..)` hides what the application may read after a `;`.
+                let has_other_query = reading.query != literal.query;
+                let with_literal_query = Reading { query: literal.query, ..reading };
+                if has_other_query && find_entry(with_literal_query).is_some() {
+                    return None;
+                }
+                continue;
+            };
 
             // `..` or `//` leads this reading out of all routes.
             let resolved = Reading { path: &resolve_segments(reading.path), ..reading };

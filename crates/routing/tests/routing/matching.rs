@@ -84,6 +84,17 @@ fn a_guard_of_a_parameter_holds_for_both_separators_of_a_query() {
 }
 
 #[test]
+fn a_rule_excludes_a_parameter_for_both_separators_of_a_query() {
+    let cluster = Cluster::new(&[routed("wiki", "Host(`a.test`) && !Query(`do`, `edit`)", "")]);
+
+    for (target, expected) in
+        [("/?page=1&do=edit", "404"), ("/?page=1;do=edit", "404"), ("/?page=1;do=show", "wiki")]
+    {
+        assert_eq!(cluster.outcome(&format!("a.test{target}")), expected, "{target}");
+    }
+}
+
+#[test]
 fn no_dot_segment_leads_out_of_the_routed_paths() {
     let cluster = Cluster::new(&[service("app", "swarm.route=a.test/one")]);
     for (path, expected) in
