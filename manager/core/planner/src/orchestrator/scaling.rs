@@ -1,11 +1,13 @@
 //! Scales a replicated service: a fixed number of slots with one task each.
 
 use super::{
-    replacement::predecessor::stopping_predecessor, service_pass::ServicePass, update::canary,
+    replacement::{predecessor::stopping_predecessor, settings::UpdateSettings},
+    service_pass::ServicePass,
+    update::canary,
 };
 use crate::{
     plan::Progress,
-    predicates::is_desired,
+    predicates::{is_created_by_update, is_desired, is_live},
     service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
     volumes::mounts::{accepts_loss, group_claims},
@@ -16,7 +18,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::Task;
-use swarm_types::{NodeId, claims::DataClaim, deploy::COMPOSE_LABEL};
+use swarm_types::{NodeId, Timestamp, UpdateState, claims::DataClaim, deploy::COMPOSE_LABEL};
 
 /// Adds or removes slots to reach the desired replica count.
 pub(crate) fn scale(pass: &mut ServicePass<'_, '_>, reconciled: &BTreeSet<SlotKey>) -> Progress {
@@ -111,10 +113,22 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
 }
 
 fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
+    let unproven = find_unproven_slots(pass);
+
     for key in find_surplus_slots(pass, desired) {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
+
+        // Without this slot, the update would replace the remaining old tasks at once, and would
+        // miss the failure that pauses it.
+        if desired > 0
+            && let Some(Unproven::InUpdateDelay { until }) = unproven.get(&key)
+        {
+            pass.planning.dirty_set.mark_at(*until, pass.id, None);
+            continue;
+        }
+
         pass.remove_surplus_slot(key);
     }
 
@@ -123,6 +137,7 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
 
 /// Returns first the slots that have several tasks or no node, then slots on the nodes with the
 /// most replicas. Among equals, slots without a running task and slots with high numbers go first.
+/// While an update has unproven slots, the other slots that serve go last.
 pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Vec<SlotKey> {
     let mut slots: Vec<(bool, SlotKey, Option<NodeId>)> = Vec::new();
     for key in
@@ -148,6 +163,12 @@ pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Ve
 
     // Removes from the end, so that the next pass finds the same order if this one becomes full.
     let mut surplus = Vec::from_iter(ranked.into_iter().rev().map(|(_, key)| key));
+    let unproven = find_unproven_slots(pass);
+    if !unproven.is_empty() {
+        surplus.sort_by_cached_key(|key| {
+            !unproven.contains_key(key) && pass.tasks(*key).iter().any(|task| task.is_available())
+        });
+    }
     pass.sort_by_stop_order(&mut surplus, |key| *key);
 
     let service = pass.service();
@@ -166,6 +187,49 @@ pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Ve
     // The primary is the last to go, also if its number has chosen it.
     pass.sort_by_stop_order(&mut surplus, |key| *key);
     surplus
+}
+
+/// Why a slot with the spec of an unfinished update is worth less than a slot with the old spec.
+enum Unproven {
+    /// The new task runs, and the update waits before it replaces the next slot.
+    InUpdateDelay { until: Timestamp },
+    /// The new task has failed and the update is paused. The task may run between two crashes.
+    Failed,
+}
+
+/// Returns no slot if no old task serves any more, or if the stop order of members decides.
+fn find_unproven_slots(pass: &ServicePass<'_, '_>) -> BTreeMap<SlotKey, Unproven> {
+    let service = pass.service();
+    let is_paused = match service.update.as_ref().map(|update| update.state) {
+        Some(UpdateState::Updating) => false,
+        Some(UpdateState::Paused) => true,
+        _ => return BTreeMap::new(),
+    };
+    if service.canary.is_some() || pass.member_group().is_some() {
+        return BTreeMap::new();
+    }
+
+    let delay = UpdateSettings::of(&service).delay;
+    let mut unproven = BTreeMap::new();
+    let mut has_serving_old_task = false;
+    for key in pass.all_slots() {
+        for task in pass.tasks(key).iter().filter(|task| is_live(task)) {
+            if pass.is_outdated(task) {
+                has_serving_old_task |= task.is_available();
+            } else if is_paused {
+                if !task.failures.is_empty() || task.has_crashed() {
+                    unproven.insert(key, Unproven::Failed);
+                }
+            } else if is_created_by_update(task, &service)
+                && let Some(since) = task.first_available_at()
+                && pass.planning.now < since.after(delay)
+            {
+                unproven.insert(key, Unproven::InUpdateDelay { until: since.after(delay) });
+            }
+        }
+    }
+
+    if has_serving_old_task { unproven } else { BTreeMap::new() }
 }
 
 /// Returns the node of the slot's only desired task, or of its newest task if none is desired.

@@ -83,6 +83,35 @@ fn an_update_stays_paused_after_a_scaling_has_removed_its_failed_slot() {
 }
 
 #[test]
+fn scaling_down_before_an_update_fails_keeps_an_old_replica() {
+    let mut world = updating(FailureAction::Pause);
+    let old = world.newest("web.2").id;
+
+    world.scale("web", 1);
+    world.settle_for(10);
+    world.report("web.1", TaskState::Failed);
+    world.settle_for(60);
+
+    assert!(world.update_status("web").starts_with("paused"), "{}", world.update_status("web"));
+    assert!(world.state.task(old).is_some_and(|task| task.is_available()));
+    assert_eq!(world.running("web"), 1, "{}", world.tasks("web"));
+}
+
+#[test]
+fn scaling_down_during_a_good_update_ends_with_the_update_delay() {
+    let mut world = updating(FailureAction::Pause);
+    let new = world.newest("web.1").id;
+
+    world.scale("web", 1);
+    world.settle_for(29);
+    let running_in_delay = world.running("web");
+    world.settle_for(1);
+
+    assert_eq!((running_in_delay, world.running("web")), (2, 1), "{}", world.tasks("web"));
+    assert!(world.state.task(new).is_some_and(|task| task.is_available()));
+}
+
+#[test]
 fn a_repetition_resumes_the_update_once_its_new_task_works() {
     let mut world = paused();
     world.settle_for(40);
