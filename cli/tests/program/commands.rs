@@ -1,8 +1,9 @@
 //! Tests the output, exit codes and API requests of commands.
 
-use crate::support::cluster::{daemon, id};
+use crate::support::cluster::{daemon, id, node};
 use crate::support::{CliOutput, FakeDaemon};
 use serde_json::json;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 #[test]
 fn lists_print_dockers_tables() {
@@ -145,10 +146,6 @@ fn nodes_are_changed_and_removed() {
         CliOutput::failed(1, "key nope doesn't exist in node's labels")
     );
     assert_eq!(
-        daemon.run("node promote host-2").out,
-        "Node host-2 promoted to a manager in the swarm.\n"
-    );
-    assert_eq!(
         daemon.run("node demote host-2").out,
         format!("Node {} is already a worker.\n", id('y'))
     );
@@ -160,11 +157,66 @@ fn nodes_are_changed_and_removed() {
         writes[0].body,
         json!({"Labels": {"a": "b"}, "Role": "worker", "Availability": "drain"})
     );
-    assert_eq!(writes[1].body["Role"], "manager");
     assert_eq!(
-        (writes[2].route.as_str(), writes[2].query.as_str()),
+        (writes[1].route.as_str(), writes[1].query.as_str()),
         ("DELETE /nodes/host-2", "force=1")
     );
+}
+
+/// Serves the node `host-2`. Its third read shows an unreachable manager, and each later read a
+/// reachable one.
+fn daemon_with_joining_manager(role: &'static str, state: &'static str) -> FakeDaemon {
+    let reads = AtomicU32::new(0);
+    FakeDaemon::new(move |request| {
+        if !request.route.starts_with("GET /nodes/") {
+            return Some((200, String::new()));
+        }
+
+        let manager_status = match reads.fetch_add(1, Ordering::SeqCst) {
+            0 | 1 => json!(null),
+            2 => json!({"Reachability": "unreachable"}),
+            _ => json!({"Reachability": "reachable"}),
+        };
+        let mut joining = node('y', "host-2", manager_status);
+        joining["Spec"]["Role"] = role.into();
+        joining["Status"]["State"] = state.into();
+        Some((200, joining.to_string()))
+    })
+}
+
+fn count_node_reads(daemon: &FakeDaemon) -> usize {
+    daemon.requests().iter().filter(|request| request.route.starts_with("GET /nodes/")).count()
+}
+
+#[test]
+fn a_promotion_waits_until_the_manager_is_reachable() {
+    let daemon = daemon_with_joining_manager("worker", "ready");
+
+    let run = daemon.run("node promote host-2");
+
+    assert_eq!(run, CliOutput::ok("Node host-2 promoted to a manager in the swarm.\n"));
+    assert_eq!(daemon.writes()[0].body["Role"], "manager");
+    assert_eq!(count_node_reads(&daemon), 4);
+}
+
+#[test]
+fn a_repeated_promotion_waits_too() {
+    let daemon = daemon_with_joining_manager("manager", "ready");
+
+    let run = daemon.run("node promote host-2");
+
+    assert_eq!(run, CliOutput::ok(&format!("Node {} is already a manager.\n", id('y'))));
+    assert_eq!(count_node_reads(&daemon), 4);
+}
+
+#[test]
+fn the_promotion_of_a_down_node_warns_and_does_not_wait() {
+    let daemon = daemon_with_joining_manager("worker", "down");
+
+    let run = daemon.run("node promote host-2");
+
+    assert!(run.code == 0 && run.err.contains("is down"), "{run:?}");
+    assert_eq!(count_node_reads(&daemon), 1);
 }
 
 #[test]

@@ -190,7 +190,10 @@ fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
     wait_for_managers(cluster, &left)?;
     let leader_host = leader(cluster)?;
     let manager = cluster.agent(leader_host).manager().context("no manager")?;
-    promote(cluster, leader_host, gone)?;
+    // `node promote` would wait until the role change is complete.
+    let name = format!("h{gone}");
+    let update = cluster.swarm(leader_host, &["node", "update", "--role", "manager", &name])?;
+    expect_stdout(update, &name)?;
     manager.kill()?;
     wait_for_managers(cluster, &[1, 2, 3])
 }
