@@ -185,6 +185,71 @@ fn each_command_fails_beside_a_stopped_dependency() {
     }
 }
 
+/// Serves `web` with a healthy task for each replica, and its sidecar `logs`. `status` maps the
+/// number of a read to the status of the sidecar's task.
+fn daemon_with_sidecar(replicas: u32, status: fn(u32) -> Value) -> FakeDaemon {
+    let service = |letter, name: &str, labels: Value| {
+        json!({
+            "ID": id(letter), "Version": {"Index": SERVICE_VERSION},
+            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+            "Spec": {"Name": name, "Labels": labels, "Mode": {"Replicated": {"Replicas": replicas}}},
+        })
+    };
+    let web = service('s', "web", json!({}));
+    let logs = service('c', "logs", json!({"swarm.sidecar-of": "web"}));
+    let reads = AtomicU32::new(0);
+
+    FakeDaemon::new(move |request| {
+        let mut running = task(11, "running", "running");
+        running["Status"]["ContainerStatus"] = json!({"Healthy": true});
+
+        let response = match request.route.as_str() {
+            "GET /tasks" if request.query.contains(&id('c')) => {
+                running["Status"] = status(reads.fetch_add(1, Ordering::SeqCst));
+                json!([running])
+            }
+            "GET /tasks" if replicas == 0 => json!([]),
+            "GET /tasks" => json!([running]),
+            "GET /nodes" => json!([node('x', "h1", Value::Null)]),
+            "GET /services" => json!([web, logs]),
+            _ => web.clone(),
+        };
+        Some((200, response.to_string()))
+    })
+}
+
+fn crash_after_start(read: u32) -> Value {
+    match read {
+        0 => json!({"State": "running"}),
+        _ => json!({"State": "failed", "Err": "task: non-zero exit (3)"}),
+    }
+}
+
+#[test]
+fn an_update_that_crashes_a_sidecar_fails() {
+    let daemon = daemon_with_sidecar(1, crash_after_start);
+
+    let run = daemon.run("service update --env-add A=1 web");
+
+    let error = "a sidecar does not work: logs.1 does not run: task: non-zero exit (3)\n";
+    assert_eq!((run.err.as_str(), run.code), (error, 1));
+}
+
+#[test]
+fn an_update_succeeds_with_a_healthy_sidecar_or_without_replicas() {
+    let healthy = daemon_with_sidecar(
+        1,
+        |_| json!({"State": "running", "ContainerStatus": {"Healthy": true}}),
+    );
+    let scaled_to_zero = daemon_with_sidecar(0, crash_after_start);
+
+    for daemon in [healthy, scaled_to_zero] {
+        let run = daemon.run("service update --env-add A=1 web");
+
+        assert_eq!(run.code, 0, "{run:?}");
+    }
+}
+
 #[test]
 fn a_dead_slot_ends_the_wait() {
     let dead = task(9, "orphaned", "shutdown");

@@ -7,7 +7,7 @@ use swarm_types::{
 };
 
 /// The slot of a replicated task, or the node of a global one.
-type SlotKey = (u64, Option<NodeId>);
+pub(super) type SlotKey = (u64, Option<NodeId>);
 
 pub(super) const NOT_RESTARTED: &str =
     "a task ended, and the restart policy allows no further attempt";

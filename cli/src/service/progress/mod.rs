@@ -3,7 +3,8 @@
 //! `tracker` turns API responses and the elapsed time into progress messages, and decides when to
 //! stop. `screen` renders the messages. `failures` detects tasks that keep failing. `wait` polls
 //! the API for a service, and `moved_slots` for the slots of a drain or a move. Both end with the
-//! dependencies, in `obstacles`. No other part has I/O or a clock.
+//! dependencies, in `obstacles`. `wait` then passes the slots of the service's `sidecars` to
+//! `moved_slots`. No other part has I/O or a clock.
 
 mod canary;
 mod clean_exit;
@@ -13,6 +14,7 @@ mod message;
 mod moved_slots;
 mod obstacles;
 mod screen;
+mod sidecars;
 mod slots;
 mod tracker;
 mod wait;

@@ -2,6 +2,7 @@
 
 use super::{
     clean_exit::may_exit,
+    failures::SlotKey,
     obstacles::{START_TIMEOUT, read_obstacles, wait_for_dependencies},
     slots::is_healthy,
     tracker::MONITOR,
@@ -16,11 +17,28 @@ use swarm_types::{Service, Task, TaskId, TaskState, sidecar::primary_name};
 
 /// The numbers of slots by the name of their service.
 pub(crate) type Slots = BTreeMap<String, BTreeSet<u64>>;
+/// Like [`Slots`], but tells the tasks of a global service apart by their nodes.
+pub(super) type SlotKeys = BTreeMap<String, BTreeSet<SlotKey>>;
 
 /// Succeeds when each task is healthy or has run for its monitor period, of which it awaits at most
 /// the default. A slot may lack a task or a node for `placement_timeout`.
 pub(crate) async fn wait_for_slots(
     slots: &Slots,
+    placement_timeout: Duration,
+    cli: &Cli,
+) -> CliResult {
+    let keys =
+        SlotKeys::from_iter(slots.iter().map(|(name, numbers)| {
+            (name.clone(), numbers.iter().map(|slot| (*slot, None)).collect())
+        }));
+    confirm_slots(&keys, placement_timeout, cli).await?;
+
+    wait_for_dependencies(&Vec::from_iter(slots.keys().map(String::as_str)), cli).await
+}
+
+/// Like [`wait_for_slots`], but ignores the dependencies.
+pub(super) async fn confirm_slots(
+    slots: &SlotKeys,
     placement_timeout: Duration,
     cli: &Cli,
 ) -> CliResult {
@@ -33,9 +51,7 @@ pub(crate) async fn wait_for_slots(
         awaited: BTreeMap::new(),
         running_since: BTreeMap::new(),
     };
-    poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await??;
-
-    wait_for_dependencies(&Vec::from_iter(slots.keys().map(String::as_str)), cli).await
+    poll(START_TIMEOUT, async || wait.check_services(slots, cli).await).await?
 }
 
 struct SlotWait {
@@ -54,7 +70,7 @@ enum SlotState {
 
 impl SlotWait {
     /// The inner error is final, and names each slot that has failed.
-    async fn check_services(&mut self, slots: &Slots, cli: &Cli) -> CliResult<CliResult> {
+    async fn check_services(&mut self, slots: &SlotKeys, cli: &Cli) -> CliResult<CliResult> {
         let services: Vec<Service> = cli.api.get("/services").await?;
 
         // One time for all slots, so that the error names each that has no node.
@@ -63,9 +79,9 @@ impl SlotWait {
         let mut failures = Vec::new();
         for service in services.iter().filter(|service| !service.spec.mode.is_job()) {
             let name = &service.spec.name;
-            // A sidecar has the slots of its primary.
+            // A sidecar has the slots of its primary, unless the caller names its own.
             let primary = primary_name(&service.spec.labels).unwrap_or_else(|| name.clone());
-            let Some(numbers) = slots.get(&primary) else { continue };
+            let Some(keys) = slots.get(&primary).or_else(|| slots.get(name)) else { continue };
 
             let filters = Filters::from_flags(&[format!("service={}", service.id)]);
             let tasks: Vec<Task> = cli.api.get(&filters.url("/tasks", &[])).await?;
@@ -79,8 +95,11 @@ impl SlotWait {
             let is_exit_intended = has_exit && may_exit(service, obstacles.as_ref());
             let unhealthy = obstacles.unwrap_or_default().unhealthy_tasks;
 
-            for slot in numbers {
-                let slot_tasks = Vec::from_iter(tasks.iter().filter(|task| task.slot == *slot));
+            for &(number, node) in keys {
+                let slot = node.map_or_else(|| number.to_string(), |node| node.to_string());
+                let slot_tasks = Vec::from_iter(tasks.iter().filter(|task| {
+                    task.slot == number && (node.is_none() || task.node_id == node)
+                }));
                 if stays_unhealthy(&slot_tasks, &unhealthy) {
                     failures.push(CliError::new(format!("{name}.{slot} runs, but is unhealthy")));
                     continue;

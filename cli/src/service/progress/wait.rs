@@ -6,6 +6,7 @@ use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_updati
 use super::message::ProgressMessage;
 use super::obstacles::{read_obstacles, wait_for_dependencies};
 use super::screen::Screen;
+use super::sidecars::wait_for_sidecars;
 use super::slots::is_running;
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
@@ -57,7 +58,7 @@ enum WaitOutcome {
 }
 
 /// Waits until the service has converged, unless `flags` detach. Fails if the update is paused,
-/// tasks keep failing, or a dependency does not work.
+/// tasks keep failing, or a dependency or a sidecar does not work.
 ///
 /// SIGINT stops the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
@@ -73,7 +74,7 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     let wait = ServiceWait { goal, ..ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli) };
     let mut interrupt = signal(SignalKind::interrupt())?;
     match wait.run(quiet, &mut interrupt).await? {
-        WaitOutcome::Converged => confirm_dependencies(&[name], &mut interrupt, cli).await,
+        WaitOutcome::Converged => confirm_related_services(&[name], &mut interrupt, cli).await,
         WaitOutcome::Interrupted => Ok(()),
     }
 }
@@ -102,13 +103,18 @@ pub(crate) async fn wait_for_all(
         }
     }
 
-    failures.extend(confirm_dependencies(&converged, &mut interrupt, cli).await.err());
+    failures.extend(confirm_related_services(&converged, &mut interrupt, cli).await.err());
     CliError::join(failures)
 }
 
-async fn confirm_dependencies(names: &[&str], interrupt: &mut Signal, cli: &Cli) -> CliResult {
+async fn confirm_related_services(names: &[&str], interrupt: &mut Signal, cli: &Cli) -> CliResult {
+    let confirmation = async {
+        wait_for_dependencies(names, cli).await?;
+        wait_for_sidecars(names, cli).await
+    };
+
     tokio::select! {
-        result = wait_for_dependencies(names, cli) => result,
+        result = Box::pin(confirmation) => result,
         _ = interrupt.recv() => Ok(()),
     }
 }
