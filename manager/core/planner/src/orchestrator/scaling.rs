@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     plan::Progress,
-    predicates::{is_created_by_update, is_desired, is_live},
+    predicates::{is_created_by_update, is_desired, is_live, is_unplaced},
     service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
     volumes::mounts::{accepts_loss, group_claims},
@@ -17,7 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::Task;
+use swarm_state::{Service, Task};
 use swarm_types::{NodeId, Timestamp, UpdateState, claims::DataClaim, deploy::COMPOSE_LABEL};
 
 /// Adds or removes slots to reach the desired replica count.
@@ -120,16 +120,16 @@ fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
             return Progress::SlotsOnly;
         }
 
-        // Without this slot, the update would replace the remaining old tasks at once, and would
-        // miss the failure that pauses it.
-        if desired > 0
-            && let Some(Unproven::InUpdateDelay { until }) = unproven.get(&key)
-        {
-            pass.planning.dirty_set.mark_at(*until, pass.id, None);
-            continue;
+        // Without the slot that it observes, the update would replace the remaining old tasks at
+        // once, and would miss the failure that pauses it.
+        match unproven.get(&key) {
+            // The next report of the task starts another pass.
+            Some(Unproven::Starting) if desired > 0 => {}
+            Some(Unproven::InUpdateDelay { until }) if desired > 0 => {
+                pass.planning.dirty_set.mark_at(*until, pass.id, None);
+            }
+            _ => pass.remove_surplus_slot(key),
         }
-
-        pass.remove_surplus_slot(key);
     }
 
     Progress::Complete
@@ -191,10 +191,12 @@ pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Ve
 
 /// Why a slot with the spec of an unfinished update is worth less than a slot with the old spec.
 enum Unproven {
+    /// The new task has a node, and has not served yet.
+    Starting,
     /// The new task runs, and the update waits before it replaces the next slot.
     InUpdateDelay { until: Timestamp },
-    /// The new task has failed and the update is paused. The task may run between two crashes.
-    Failed,
+    /// The update is paused. The new task may run between two crashes, or be the next to fail.
+    Paused,
 }
 
 /// Returns no slot if no old task serves any more, or if the stop order of members decides.
@@ -209,27 +211,44 @@ fn find_unproven_slots(pass: &ServicePass<'_, '_>) -> BTreeMap<SlotKey, Unproven
         return BTreeMap::new();
     }
 
-    let delay = UpdateSettings::of(&service).delay;
     let mut unproven = BTreeMap::new();
     let mut has_serving_old_task = false;
     for key in pass.all_slots() {
-        for task in pass.tasks(key).iter().filter(|task| is_live(task)) {
-            if pass.is_outdated(task) {
-                has_serving_old_task |= task.is_available();
-            } else if is_paused {
-                if !task.failures.is_empty() || task.has_crashed() {
-                    unproven.insert(key, Unproven::Failed);
-                }
-            } else if is_created_by_update(task, &service)
-                && let Some(since) = task.first_available_at()
-                && pass.planning.now < since.after(delay)
-            {
-                unproven.insert(key, Unproven::InUpdateDelay { until: since.after(delay) });
-            }
-        }
+        let tasks = pass.tasks(key);
+        let serves_old_spec =
+            tasks.iter().any(|task| is_live(task) && task.is_available() && pass.is_outdated(task));
+        has_serving_old_task |= serves_old_spec;
+
+        let reason = match (is_paused, serves_old_spec) {
+            (true, true) => None,
+            (true, false) => Some(Unproven::Paused),
+            (false, _) => tasks.iter().find_map(|task| find_awaited_proof(pass, &service, task)),
+        };
+        unproven.extend(reason.map(|reason| (key, reason)));
     }
 
     if has_serving_old_task { unproven } else { BTreeMap::new() }
+}
+
+/// Returns what a running update awaits of the task.
+fn find_awaited_proof(
+    pass: &ServicePass<'_, '_>,
+    service: &Service,
+    task: &Task,
+) -> Option<Unproven> {
+    if !is_live(task) || pass.is_outdated(task) || !is_created_by_update(task, service) {
+        return None;
+    }
+
+    let Some(since) = task.first_available_at() else {
+        // Such a task may never serve, so a wait for it would have no end.
+        let has_failed =
+            !task.failures.is_empty() || task.has_crashed() || task.status.is_failing_check();
+        return if has_failed || is_unplaced(task) { None } else { Some(Unproven::Starting) };
+    };
+
+    let until = since.after(UpdateSettings::of(service).delay);
+    if pass.planning.now < until { Some(Unproven::InUpdateDelay { until }) } else { None }
 }
 
 /// Returns the node of the slot's only desired task, or of its newest task if none is desired.

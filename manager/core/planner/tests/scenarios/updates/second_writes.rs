@@ -98,6 +98,42 @@ fn scaling_down_before_an_update_fails_keeps_an_old_replica() {
 }
 
 #[test]
+fn scaling_down_before_the_first_new_task_runs_keeps_an_old_replica() {
+    let policy = configure(|config| config.delay = seconds(30));
+    let mut world = World::with_nodes(3).service_with("web", 3, policy).settled();
+    world.image("web", "broken");
+    world.step();
+
+    world.scale("web", 1);
+    world.settle_for(10);
+    world.report("web.1", TaskState::Failed);
+    world.settle_for(60);
+
+    let counts = (world.running("web"), updated(&world, "web"));
+    assert_eq!(counts, (1, 0), "{}", world.tasks("web"));
+}
+
+#[test]
+fn scaling_down_keeps_no_new_task_after_another_one_has_failed() {
+    let policy = configure(|config| {
+        config.delay = seconds(30);
+        config.parallelism = 2;
+    });
+    let mut world = World::with_nodes(3).service_with("web", 3, policy).settled();
+    world.image("web", "broken");
+    world.settle();
+    let old = world.newest("web.3").id;
+
+    world.scale("web", 1);
+    world.settle_for(10);
+    world.report("web.2", TaskState::Failed);
+    world.settle_for(60);
+
+    assert!(world.state.task(old).is_some_and(|task| task.is_available()));
+    assert_eq!(world.running("web"), 1, "{}", world.tasks("web"));
+}
+
+#[test]
 fn scaling_down_during_a_good_update_ends_with_the_update_delay() {
     let mut world = updating(FailureAction::Pause);
     let new = world.newest("web.1").id;
