@@ -220,7 +220,7 @@ fn daemon_with_sidecar(replicas: u32, status: fn(u32) -> Value) -> FakeDaemon {
 
 fn crash_after_start(read: u32) -> Value {
     match read {
-        0 => json!({"State": "running"}),
+        0 => json!({"State": "running", "ContainerStatus": {"Healthy": true}}),
         _ => json!({"State": "failed", "Err": "task: non-zero exit (3)"}),
     }
 }

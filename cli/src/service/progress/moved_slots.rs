@@ -21,7 +21,8 @@ pub(crate) type Slots = BTreeMap<String, BTreeSet<u64>>;
 pub(super) type SlotKeys = BTreeMap<String, BTreeSet<SlotKey>>;
 
 /// Succeeds when each task is healthy or has run for its monitor period, of which it awaits at most
-/// the default. A slot may lack a task or a node for `placement_timeout`.
+/// the default. A sidecar needs that period even if it is healthy. A slot may lack a task or a node
+/// for `placement_timeout`.
 pub(crate) async fn wait_for_slots(
     slots: &Slots,
     placement_timeout: Duration,
@@ -179,7 +180,10 @@ impl SlotWait {
                     .map_or(MONITOR, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
                     .min(MONITOR);
 
-                let is_stable = is_healthy(newest)
+                // The update of a primary does not observe its sidecars, so nothing else would
+                // report one that passes its health check and then crashes.
+                let is_sidecar = primary_name(&service.spec.labels).is_some();
+                let is_stable = (is_healthy(newest) && !is_sidecar)
                     || self.running_since.entry(newest.id).or_insert_with(Instant::now).elapsed()
                         >= monitor;
                 if is_stable {
