@@ -114,18 +114,20 @@ fn add_slots(pass: &mut ServicePass<'_, '_>, mut missing: u64, is_canary: bool) 
 
 fn remove_slots(pass: &mut ServicePass<'_, '_>, desired: u64) -> Progress {
     let unproven = find_unproven_slots(pass);
+    // Without the slots that it observes, the update takes its next batch at once. That would be
+    // all the remaining replicas, before any failure can pause it.
+    let parallelism = UpdateSettings::of(&pass.service()).parallelism;
+    let remains_one_batch = (1..=parallelism as u64).contains(&desired);
 
     for key in find_surplus_slots(pass, desired) {
         if pass.is_full() {
             return Progress::SlotsOnly;
         }
 
-        // Without the slot that it observes, the update would replace the remaining old tasks at
-        // once, and would miss the failure that pauses it.
         match unproven.get(&key) {
             // The next report of the task starts another pass.
-            Some(Unproven::Starting) if desired > 0 => {}
-            Some(Unproven::InUpdateDelay { until }) if desired > 0 => {
+            Some(Unproven::Starting) if remains_one_batch => {}
+            Some(Unproven::InUpdateDelay { until }) if remains_one_batch => {
                 pass.planning.dirty_set.mark_at(*until, pass.id, None);
             }
             _ => pass.remove_surplus_slot(key),

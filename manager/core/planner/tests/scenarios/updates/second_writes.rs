@@ -134,6 +134,17 @@ fn scaling_down_keeps_no_new_task_after_another_one_has_failed() {
 }
 
 #[test]
+fn scaling_down_to_more_than_a_batch_does_not_wait_and_keeps_an_old_replica() {
+    let mut world = updating(FailureAction::Pause);
+
+    world.scale("web", 2);
+    world.settle_for(10);
+
+    let counts = (world.running("web"), updated(&world, "web"));
+    assert_eq!(counts, (2, 1), "{}", world.tasks("web"));
+}
+
+#[test]
 fn scaling_down_during_a_good_update_ends_with_the_update_delay() {
     let mut world = updating(FailureAction::Pause);
     let new = world.newest("web.1").id;
