@@ -251,6 +251,44 @@ fn an_update_succeeds_with_a_healthy_sidecar_or_without_replicas() {
 }
 
 #[test]
+fn a_scaling_waits_for_the_old_replica_that_an_update_keeps() {
+    let service = |state: &str| {
+        json!({
+            "ID": id('s'), "Version": {"Index": SERVICE_VERSION},
+            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
+            "Spec": {
+                "Name": "web", "Mode": {"Replicated": {"Replicas": 1}},
+                "UpdateConfig": {"Monitor": 1},
+            },
+            "UpdateStatus": {"State": state, "Message": "the new task has failed"},
+        })
+    };
+    let has_listed_old_task = AtomicBool::new(false);
+    let daemon = FakeDaemon::new(move |request| {
+        let new = task(11, "running", "running");
+        let response = match request.route.as_str() {
+            "GET /tasks" if request.query.contains("up-to-date") => json!([new]),
+            "GET /tasks" => {
+                has_listed_old_task.store(true, Ordering::SeqCst);
+                let mut old = task(9, "running", "running");
+                old["Slot"] = 2.into();
+                json!([new, old])
+            }
+            "GET /nodes" => json!([node('x', "h1", Value::Null)]),
+            "GET /services" => json!([]),
+            _ if has_listed_old_task.load(Ordering::SeqCst) => service("paused"),
+            _ => service("updating"),
+        };
+        Some((200, response.to_string()))
+    });
+
+    let run = daemon.run("service scale web=1");
+
+    assert!(run.code == 1 && run.err.contains("paused"), "{run:?}");
+    assert!(!run.out.contains("converged"), "{run:?}");
+}
+
+#[test]
 fn a_dead_slot_ends_the_wait() {
     let dead = task(9, "orphaned", "shutdown");
     let obstacles =

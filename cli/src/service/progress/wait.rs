@@ -251,6 +251,7 @@ impl<'a> ServiceWait<'a> {
             self.failures.latest = Some(task);
         }
 
+        let earlier_messages = messages.len();
         let mut outcome =
             self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
         if self.goal == WaitGoal::Verdict
@@ -269,6 +270,14 @@ impl<'a> ServiceWait<'a> {
             self.report_held_stop(&service, messages).await?;
         }
 
+        if outcome == PollOutcome::Finished && self.keeps_surplus_slots(&service).await? {
+            // The tracker sees only the new tasks, and has reported them as converged.
+            messages.truncate(earlier_messages);
+            let text = "Waiting for the update's delay before the last old tasks stop...";
+            messages.push(ProgressMessage::line("verify", text));
+            outcome = PollOutcome::Pending;
+        }
+
         if let Some(task) = &self.failures.latest
             && self.reported_task != Some(task.id)
         {
@@ -276,6 +285,26 @@ impl<'a> ServiceWait<'a> {
             self.reported_task = Some(task.id);
         }
         Ok(outcome)
+    }
+
+    /// Whether a service that has shrunk during its update still has old replicas above its count.
+    async fn keeps_surplus_slots(&self, service: &Service) -> CliResult<bool> {
+        let Some(replicas) = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas)
+        else {
+            return Ok(false);
+        };
+        // The tasks of a canary are additional by design.
+        if !is_updating(service) || read_canary(service, self.cli).await?.is_some() {
+            return Ok(false);
+        }
+
+        let mut filters = Filters::default();
+        filters.add("service", service.id.as_str());
+        filters.add("desired-state", "running");
+        let tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
+
+        let slots = BTreeSet::from_iter(tasks.iter().map(|task| task.slot));
+        Ok(slots.len() as u64 > replicas)
     }
 
     async fn report_held_stop(
