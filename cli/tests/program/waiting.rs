@@ -263,20 +263,20 @@ fn a_scaling_waits_for_the_old_replica_that_an_update_keeps() {
             "UpdateStatus": {"State": state, "Message": "the new task has failed"},
         })
     };
-    let has_listed_old_task = AtomicBool::new(false);
+    // The crash of the new task ends the surplus, and the next poll shows the pause.
+    let listings = AtomicU32::new(0);
     let daemon = FakeDaemon::new(move |request| {
         let new = task(11, "running", "running");
+        let mut old = task(9, "running", "running");
+        old["Slot"] = 2.into();
+
         let response = match request.route.as_str() {
             "GET /tasks" if request.query.contains("up-to-date") => json!([new]),
-            "GET /tasks" => {
-                has_listed_old_task.store(true, Ordering::SeqCst);
-                let mut old = task(9, "running", "running");
-                old["Slot"] = 2.into();
-                json!([new, old])
-            }
+            "GET /tasks" if listings.fetch_add(1, Ordering::SeqCst) == 0 => json!([new, old]),
+            "GET /tasks" => json!([old]),
             "GET /nodes" => json!([node('x', "h1", Value::Null)]),
             "GET /services" => json!([]),
-            _ if has_listed_old_task.load(Ordering::SeqCst) => service("paused"),
+            _ if listings.load(Ordering::SeqCst) > 1 => service("paused"),
             _ => service("updating"),
         };
         Some((200, response.to_string()))

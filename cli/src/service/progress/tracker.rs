@@ -109,6 +109,11 @@ impl Tracker {
         PollOutcome::Pending
     }
 
+    /// Requires a whole monitoring period from the next poll on.
+    pub(super) fn restart_verification(&mut self) {
+        self.converged_at = None;
+    }
+
     fn report_convergence(&mut self, name: &str, out: &mut Vec<ProgressMessage>) -> PollOutcome {
         out.push(ProgressMessage::line("verify", format!("Service {name} converged")));
         if let Some(words) = self.rollback_message.take() {

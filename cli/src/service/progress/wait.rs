@@ -133,6 +133,8 @@ struct ServiceWait<'a> {
     failure_report: String,
     /// Whether the last poll has shown the wait of a member.
     was_held: bool,
+    /// The last poll has shown old replicas above the count.
+    has_surplus: bool,
     /// The service has `swarm.primary`, and the last poll has shown a running task.
     needs_primary: bool,
 }
@@ -150,6 +152,7 @@ impl<'a> ServiceWait<'a> {
             reported_task: None,
             failure_report: String::new(),
             was_held: false,
+            has_surplus: false,
             needs_primary: false,
         }
     }
@@ -270,8 +273,15 @@ impl<'a> ServiceWait<'a> {
             self.report_held_stop(&service, messages).await?;
         }
 
-        if outcome == PollOutcome::Finished && self.keeps_surplus_slots(&service).await? {
-            // The tracker sees only the new tasks, and has reported them as converged.
+        // The tracker sees only the new tasks. Their crash also ends a surplus, so their
+        // verification begins only after it.
+        self.has_surplus = match outcome {
+            PollOutcome::Failed(_) => false,
+            PollOutcome::Pending if !self.has_surplus => false,
+            _ => self.keeps_surplus_slots(&service).await?,
+        };
+        if self.has_surplus {
+            self.tracker.restart_verification();
             messages.truncate(earlier_messages);
             let text = "Waiting for the update's delay before the last old tasks stop...";
             messages.push(ProgressMessage::line("verify", text));
