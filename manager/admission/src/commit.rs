@@ -166,17 +166,17 @@ pub fn hide_other_stacks(view: &View, error: ApiError) -> ApiError {
         ApiError::PortInUse(holder) if hides(state.service(holder.id)) => {
             format!("port '{}'", holder.port)
         }
-        ApiError::NetworkInUse(NetworkInUse::Service(_, id) | NetworkInUse::Ingress(id))
-            if hides(state.service(*id)) =>
-        {
-            "the network".to_owned()
-        }
+        ApiError::NetworkInUse(
+            NetworkInUse::Service(_, id)
+            | NetworkInUse::Ingress(id)
+            | NetworkInUse::Rollback(_, id),
+        ) if hides(state.service(*id)) => "the network".to_owned(),
         ApiError::NetworkInUse(NetworkInUse::Task(_, id))
             if state.task(*id).is_none_or(|task| !view.shows_task(task)) =>
         {
             "the network".to_owned()
         }
-        ApiError::PayloadInUse { kind, name, services }
+        ApiError::PayloadInUse { kind, name, services, .. }
             if services.iter().any(|name| hides(state.service_named(name))) =>
         {
             format!("{kind} '{name}'")

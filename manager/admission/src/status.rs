@@ -262,8 +262,8 @@ pub enum ApiError {
     ProxyPort { port: u32, service: String, advice: &'static str },
     #[error("{kind}{} not found: {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))]
     PayloadsMissing { kind: &'static str, names: Vec<String> },
-    #[error("{kind} '{name}' is in use by the following {}: {}", if services.len() == 1 { "service" } else { "services" }, services.join(", "))]
-    PayloadInUse { kind: &'static str, name: String, services: Vec<String> },
+    #[error("{kind} '{name}' is in use by the following {}: {}{hint}", if services.len() == 1 { "service" } else { "services" }, services.join(", "))]
+    PayloadInUse { kind: &'static str, name: String, services: Vec<String>, hint: &'static str },
     #[error("the template driver of a {0} cannot change; use a new name")]
     TemplatingChange(&'static str),
     #[error(

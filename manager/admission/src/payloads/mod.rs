@@ -17,11 +17,14 @@ use swarm_access::{
     Admission, View, check_new_payload_data, check_payload_canaries, check_version_space,
     user_data::attribute_payload_version,
 };
-use swarm_planner::payloads::{remove_payload_versions, replace_payload_data};
-use swarm_state::{Change, Guard, State, Table};
+use swarm_planner::{
+    payloads::{remove_payload_versions, replace_payload_data},
+    unfinished_updates::{ROLLBACK_HINT, list_rollback_users},
+};
+use swarm_state::{Change, Guard, Service, State, Table};
 use swarm_types::{
     CERTIFICATE_LABEL, ConfigId, ContainerSpec, Labels, Payload, PayloadId, PayloadObject,
-    PayloadSpec, PayloadVersionId, SecretId, Version, validate::check_payload,
+    PayloadSpec, PayloadVersionId, SecretId, ServiceSpec, Version, validate::check_payload,
 };
 
 pub struct CreatePayload<K> {
@@ -315,24 +318,33 @@ pub fn plan_removal<K: PayloadKind>(
 
     // Only the owner learns whether the object is in use.
     check_ownership(view, &changes)?;
-    let services = services_using(state, object.id);
-    if !services.is_empty() {
-        return Err(ApiError::PayloadInUse {
-            kind: K::NOUN,
-            name: object.spec.name.clone(),
-            services,
-        });
-    }
+    check_unused(state, object)?;
 
     // The guard conflicts with a concurrent write that starts to use the object.
     let guards = vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))];
     Ok(WritePlan { guards, ..WritePlan::new(changes, ()) })
 }
 
-fn services_using<K: PayloadKind>(state: &State, id: K) -> Vec<String> {
-    let uses = |container: &ContainerSpec| id.is_used(container);
-    let services = state.services().filter(|s| {
-        s.active_specs().flat_map(|stored| &stored.spec.task_template.container_spec).any(uses)
-    });
-    services.map(|s| s.current.spec.name.clone()).collect()
+fn check_unused<K: PayloadKind>(state: &State, object: &PayloadObject<K>) -> ApiResult<()> {
+    let needs_object = |spec: &ServiceSpec| {
+        spec.task_template.container_spec.iter().any(|container| object.id.is_used(container))
+    };
+    let refuse = |users: Vec<&Arc<Service>>, hint| {
+        let services = users.iter().map(|user| user.current.spec.name.clone()).collect();
+        let name = object.spec.name.clone();
+        Err(ApiError::PayloadInUse { kind: K::NOUN, name, services, hint })
+    };
+
+    let users = state.services().filter(|s| s.active_specs().any(|own| needs_object(&own.spec)));
+    let users = Vec::from_iter(users);
+    if !users.is_empty() {
+        return refuse(users, "");
+    }
+
+    let rollback_users = Vec::from_iter(list_rollback_users(state, needs_object));
+    if !rollback_users.is_empty() {
+        return refuse(rollback_users, ROLLBACK_HINT);
+    }
+
+    Ok(())
 }

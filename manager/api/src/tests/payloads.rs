@@ -251,6 +251,54 @@ async fn referenced_payloads_must_exist_and_cannot_be_removed() {
 }
 
 #[tokio::test]
+async fn a_payload_stays_while_an_update_may_roll_back_to_it() {
+    use swarm_types::{UpdateState, UpdateStatus};
+
+    // The state is `None` between the write and the next pass of the planner.
+    let cases = [
+        ("rollback", None, true),
+        ("rollback", Some(UpdateState::Updating), true),
+        ("rollback", Some(UpdateState::Paused), false),
+        ("pause", Some(UpdateState::Updating), false),
+    ];
+    for kind in ["secret", "config"] {
+        for (action, state, is_kept) in cases {
+            let world = World::new();
+            let old = create(&world, kind, "old", b"x").await;
+            let old_spec = using("web", kind, &[reference(kind, &old, "old", "t")]);
+            let (_, created) = world.post("/services/create", &old_spec).await;
+            let id = created["ID"].as_str().unwrap().parse().unwrap();
+            world.task(1, id, 1, None).await;
+
+            let new_spec = with(spec("web"), "/UpdateConfig", json!({"FailureAction": action}));
+            let (status, body) =
+                world.update("web", world.stored(id).version.index, &new_spec).await;
+            assert_eq!(status, StatusCode::OK, "{body}");
+            let update = state.map(|state| UpdateStatus {
+                state,
+                started_at: None,
+                completed_at: None,
+                message: String::new(),
+            });
+            world.put(Object::Service(Arc::new(Service { update, ..world.stored(id) }))).await;
+
+            let (status, body) = world.delete(&format!("/{kind}s/old")).await;
+
+            if is_kept {
+                let text = format!(
+                    "rpc error: code = InvalidArgument desc = {kind} 'old' is in use by the \
+                     following service: web; an update may still roll back to it"
+                );
+                assert_eq!(status, StatusCode::BAD_REQUEST, "{action} {state:?}");
+                assert_eq!(message(&body), text);
+            } else {
+                assert_eq!(status, StatusCode::NO_CONTENT, "{action} {state:?}: {body}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_certificate_secret_needs_a_chain_and_its_key() {
     use swarm_pki::ServerCertificate;
     let world = World::new();

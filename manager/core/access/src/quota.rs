@@ -11,11 +11,12 @@ use swarm_planner::{
     autoscale::restored_count,
     canary::canary_count,
     service_status::{job_size, replicas},
-    specs::{is_up_to_date, parse_constraints},
+    specs::parse_constraints,
+    unfinished_updates::pending_rollback,
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
-    FailureAction, ServiceSpec, TaskSpec, TaskState, UpdateState,
+    FailureAction, ServiceSpec, TaskSpec, TaskState,
     access::{Amounts, QuotaResource, StackPolicy},
     autoscale::AutoscalePolicy,
     canary::CanaryPolicy,
@@ -167,7 +168,7 @@ fn free_canary_usage(
 
         // After a promotion a larger target of a rollback counts in place of the canaries.
         let total = |spec: &ServiceSpec| spec_usage(state, Some(policy), spec)[&resource];
-        let may_grow_back = rollback_target(state, owner)
+        let may_grow_back = pending_rollback(state, owner)
             .is_some_and(|old| total(old) > total(&owner.current.spec));
         if owner.canary.is_some() || !may_grow_back {
             of_canaries =
@@ -280,7 +281,7 @@ fn check_affinity_names(
         let specs = service
             .active_specs()
             .map(|stored| &*stored.spec)
-            .chain(rollback_target(state, service));
+            .chain(pending_rollback(state, service));
         specs
             .map(|spec| Affinity::of(&spec.labels))
             .map(|names| names.with.len() + names.never_with.len())
@@ -355,7 +356,7 @@ pub(crate) fn held_replicas(state: &State, service: &Arc<Service>) -> u64 {
 fn held_usage(state: &State, policy: Option<&StackPolicy>, stored: &Object) -> Amounts {
     let mut usage = object_usage(state, policy, stored);
     if let Some(service) = stored.as_service()
-        && let Some(spec) = rollback_target(state, service)
+        && let Some(spec) = pending_rollback(state, service)
     {
         let autoscaled = autoscaled_rollback_target(state, service);
         let target = autoscaled.as_ref().unwrap_or(spec);
@@ -396,30 +397,6 @@ fn running_usage(state: &State, policy: &StackPolicy, service: &Service) -> Amou
         .collect()
 }
 
-/// Returns the spec to which the planner may still roll back by itself. The service holds its
-/// resources until then.
-pub(crate) fn rollback_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
-    let action = service.current.spec.update_config.as_ref()?.failure_action?;
-    if action != FailureAction::Rollback {
-        return None;
-    }
-    let previous = service.previous.as_ref()?;
-
-    let mut tasks = state
-        .tasks_of_service(service.id)
-        .filter(|task| task.is_staying() || task.is_stopped_for_good());
-    let is_possible = match service.update.as_ref().map(|update| update.state) {
-        Some(UpdateState::Updating) => true,
-        Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
-            false
-        }
-        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
-            tasks.any(|task| !is_up_to_date(state, task))
-        }
-    };
-    is_possible.then_some(&previous.spec)
-}
-
 /// The rollback of an autoscaled service keeps the count, so each new replica also takes the
 /// resources of the previous spec.
 fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<ServiceSpec> {
@@ -429,7 +406,7 @@ fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<Servic
     let starts_update = state.service(service.id)?.current.template != service.current.template
         && service.current.spec.update_config.as_ref()?.failure_action
             == Some(FailureAction::Rollback);
-    if !starts_update && rollback_target(state, service).is_none() {
+    if !starts_update && pending_rollback(state, service).is_none() {
         return None;
     }
 

@@ -8,18 +8,22 @@
 //! - A spec whose update has paused never becomes the target of a rollback.
 //! - A write that changes no task neither restarts a running update nor changes its rollback.
 //! - Such a write resumes a paused update only if the tasks with the new spec work.
+//! - What a [`pending_rollback`] needs stays: its quota, its secrets, configs and networks.
 
 use crate::{
     orchestrator::UpdateSettings,
     predicates::{is_live, is_unschedulable},
     specs::{
-        spec_diff::{SpecDiff, has_current_spec},
+        spec_diff::{SpecDiff, has_current_spec, is_up_to_date},
         template::new_template,
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
-use swarm_types::{TaskState, Timestamp, UpdateState};
+use swarm_types::{FailureAction, ServiceSpec, TaskState, Timestamp, UpdateState};
+
+/// Follows Docker's text for an object in use, because the service's spec no longer names it.
+pub const ROLLBACK_HINT: &str = "; an update may still roll back to it";
 
 /// Completes the `changes` of [`update_service`](crate::commands::update_service) for a write that
 /// is no rollback. Returns a warning if the update stays paused.
@@ -71,6 +75,45 @@ pub fn list_fallbacks(service: &Service) -> impl Iterator<Item = &StoredSpec> {
 
     let kept = if is_unfinished { service.previous.as_ref() } else { None };
     [service.stable().unwrap_or(&service.current)].into_iter().chain(kept)
+}
+
+/// Returns the spec to which the planner may still roll back by itself.
+#[must_use]
+pub fn pending_rollback<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
+    let action = service.current.spec.update_config.as_ref()?.failure_action?;
+    if action != FailureAction::Rollback {
+        return None;
+    }
+    let previous = service.previous.as_ref()?;
+
+    let mut tasks = state
+        .tasks_of_service(service.id)
+        .filter(|task| task.is_staying() || task.is_stopped_for_good());
+    let is_possible = match service.update.as_ref().map(|update| update.state) {
+        Some(UpdateState::Updating) => true,
+        Some(UpdateState::Paused | UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
+            false
+        }
+        // The planner has yet to start the update.
+        None | Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
+            tasks.any(|task| !is_up_to_date(state, task))
+        }
+    };
+
+    is_possible.then_some(&previous.spec)
+}
+
+/// Returns the services whose [`pending_rollback`] `needs` an object. Without that object their
+/// failed update would pause, and the replaced tasks would stay down.
+pub fn list_rollback_users(
+    state: &State,
+    needs: impl Fn(&ServiceSpec) -> bool,
+) -> impl Iterator<Item = &Arc<Service>> {
+    state.services().filter(move |service| {
+        // This comes first because it reads no task.
+        let has_needed = service.previous.as_ref().is_some_and(|previous| needs(&previous.spec));
+        has_needed && pending_rollback(state, service).is_some()
+    })
 }
 
 /// What a write means for the tasks that had the current spec.

@@ -2,10 +2,7 @@
 //! or network needs a term here.
 
 use super::footprint::footprint;
-use crate::{
-    grants::Field,
-    quota::{held_replicas, rollback_target},
-};
+use crate::{grants::Field, quota::held_replicas};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -14,6 +11,7 @@ use swarm_planner::{
     orchestrator::{UpdateSettings, tasks_per_slot},
     predicates::{is_on_node, needs_ingress},
     service_status::job_size,
+    unfinished_updates::pending_rollback,
 };
 use swarm_protocol::restriction::{EXPANDED_BYTES_MAX, is_node_grant};
 use swarm_state::{Network, Object, Service, State, StoredSpec};
@@ -78,7 +76,7 @@ impl<'a> CostModel<'a> {
         let mut cost = Cost::default();
         match object {
             Object::Service(service) => {
-                let may_roll_back = rollback_target(self.state, service).is_some();
+                let may_roll_back = pending_rollback(self.state, service).is_some();
                 let fallback = if may_roll_back { service.previous.as_ref() } else { None };
                 let specs = service.active_specs().chain(fallback);
 

@@ -5,12 +5,16 @@
 //! address on it. The allocator skips its VNI meanwhile, and its subnets while others are free. An
 //! operator may request both explicitly.
 
-use crate::predicates::{is_node_gone, needs_ingress};
+use crate::{
+    predicates::{is_node_gone, needs_ingress},
+    unfinished_updates::{ROLLBACK_HINT, list_rollback_users},
+};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};
 use swarm_types::{
-    IdSource, NetworkId, ServiceId, Subnet, TaskId, TaskState, Timestamp, VXLAN_ID_MAX, Version,
+    IdSource, NetworkId, ServiceId, ServiceSpec, Subnet, TaskId, TaskState, Timestamp,
+    VXLAN_ID_MAX, Version,
     validate::{CheckedNetwork, default_gateway, overlap},
 };
 
@@ -52,6 +56,8 @@ pub enum NetworkInUse {
     Task(NetworkId, TaskId),
     #[error("ingress network cannot be removed because service {0} depends on it")]
     Ingress(ServiceId),
+    #[error("network {0} is in use by service {1}{ROLLBACK_HINT}")]
+    Rollback(NetworkId, ServiceId),
 }
 
 /// Returns the id, guards and changes that create a network. Propose as `Actor::Operator`.
@@ -140,18 +146,25 @@ pub fn remove_network(
     now: Timestamp,
 ) -> Result<(Vec<Guard>, Vec<Change>), NetworkInUse> {
     let id = network.id;
-    if network.spec.ingress {
-        if let Some(service) = state.services().find(|s| needs_ingress(&s.current.spec)) {
-            return Err(NetworkInUse::Ingress(service.id));
+    let needs_network = |spec: &ServiceSpec| {
+        if network.spec.ingress {
+            needs_ingress(spec)
+        } else {
+            spec.task_template.networks.iter().any(|n| n.target == id.as_str())
         }
-    } else {
-        let uses_network = |s: &swarm_state::Service| {
-            s.current.spec.task_template.networks.iter().any(|n| n.target == id.as_str())
-        };
-        if let Some(service) = state.services().find(|s| uses_network(s)) {
-            return Err(NetworkInUse::Service(id, service.id));
-        }
+    };
 
+    let user = state.services().find(|s| s.active_specs().any(|own| needs_network(&own.spec)));
+    match user {
+        Some(service) if network.spec.ingress => return Err(NetworkInUse::Ingress(service.id)),
+        Some(service) => return Err(NetworkInUse::Service(id, service.id)),
+        None => {}
+    }
+    if let Some(service) = list_rollback_users(state, needs_network).next() {
+        return Err(NetworkInUse::Rollback(id, service.id));
+    }
+
+    if !network.spec.ingress {
         let holders = state.addresses_of(id).filter_map(|(_, holder)| match holder {
             Key::Task(task) => state.task(task),
             _ => None,

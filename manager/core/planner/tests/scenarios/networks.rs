@@ -300,8 +300,8 @@ fn an_automatic_rollback_waits_for_a_taken_port() {
     );
 }
 
-#[test]
-fn no_rollback_goes_to_a_network_that_is_gone() {
+/// The only task of `web` has just left the network, in an update that rolls back if it fails.
+fn leaving_a_network() -> (World, Network) {
     let mut world = World::with_nodes(1);
     let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
     let on_failure = |spec: &mut ServiceSpec| {
@@ -310,15 +310,39 @@ fn no_rollback_goes_to_a_network_that_is_gone() {
         spec.update_config =
             Some(UpdateConfig { parallelism: 1, failure_action, ..UpdateConfig::default() });
     };
+
     let mut world = world.service_with("web", 1, on_failure).settled();
     world.update("web", |spec| spec.task_template.networks.clear());
     world.settle();
-    let network = world.state.network(blue).expect("is there");
-    let (_, changes) = swarm_planner::allocator::remove_network(&world.state, network, world.now)
-        .expect("the network is unused");
-    world.commit(Actor::Operator, changes);
+
+    let blue = Network::clone(world.state.network(blue).expect("is there"));
+    (world, blue)
+}
+
+#[test]
+fn a_network_stays_while_an_update_may_roll_back_to_it() {
+    let (mut world, blue) = leaving_a_network();
+    let removal =
+        |world: &World| swarm_planner::allocator::remove_network(&world.state, &blue, world.now);
+
+    let refusal = removal(&world).expect_err("the rollback needs the network").to_string();
+    assert!(refusal.ends_with("; an update may still roll back to it"), "{refusal}");
+
+    world.settle_for(60);
+    assert_eq!(world.update_status("web"), "completed: update completed");
+    assert!(removal(&world).is_ok());
+}
+
+/// A manager of 0.3.0 allows that removal.
+#[test]
+fn no_rollback_goes_to_a_network_that_is_gone() {
+    let (mut world, blue) = leaving_a_network();
+    let removed = Network { removed_at: Some(world.now), ..blue };
+    world.commit(Actor::Operator, vec![Change::update(Object::Network(Arc::new(removed)))]);
+
     world.report("web.1", TaskState::Failed);
     world.settle_for(6);
+
     let status = world.update_status("web");
     assert!(
         status.starts_with("paused")
