@@ -4,8 +4,10 @@
 //! Invariants:
 //! - An update waits only for the slots that it can start or has stopped, so a slot without a node
 //!   blocks no other.
+//! - An update whose new tasks all wait for a node does not complete (`late_tasks.rs`).
 
 pub(super) mod canary;
 mod dependencies;
+mod late_tasks;
 pub(super) mod progress;
 pub(super) mod verdict;

@@ -1,8 +1,11 @@
 //! Decides when an update starts, stalls and completes.
 
-use super::verdict::{
-    complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back,
-    start_update,
+use super::{
+    late_tasks::awaits_late_task,
+    verdict::{
+        complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back,
+        start_update,
+    },
 };
 use crate::{
     orchestrator::{
@@ -88,7 +91,10 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
     match stuck.or_else(|| stall_reason(pass, &slots, settings)) {
         // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
         Some(reason) => pause_or_roll_back(pass, &reason, settings),
-        None => complete_after_monitor(pass, is_open, settings),
+        None => {
+            let is_open = is_open || awaits_late_task(pass, settings);
+            complete_after_monitor(pass, is_open, settings);
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Counts the failures of an update, and writes its status.
 
-use super::dependencies::missing_dependencies;
+use super::{
+    dependencies::missing_dependencies,
+    late_tasks::{is_late_task, is_unhealthy},
+};
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
@@ -43,17 +46,25 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             return;
         }
 
-        if !is_created_by_update(task, &service) || rollout.failed.contains(&task.id) {
+        if rollout.failed.contains(&task.id) {
             continue;
         }
 
-        if let Some(ended) = last_end(task)
-            && is_desired(task)
-            && is_early(&ended, settings)
-        {
-            record_failure(pass, &service, task.id, &early_exit_reason(&ended), settings);
-        } else if settings.is_overdue(task, pass.planning) && !is_excluded(pass, key) {
-            let reason = overdue_reason(pass, task, settings);
+        let is_own = is_created_by_update(task, &service);
+        let early_end =
+            last_end(task).filter(|ended| is_desired(task) && is_early(ended, settings));
+        let is_overdue = if is_own {
+            settings.is_overdue(task, pass.planning)
+        } else {
+            is_unhealthy(pass, task, settings)
+        };
+        let reason = match early_end {
+            Some(ended) => early_exit_reason(&ended),
+            None if is_overdue && !is_excluded(pass, key) => overdue_reason(pass, task, settings),
+            None => continue,
+        };
+
+        if is_own || is_late_task(pass, task) {
             record_failure(pass, &service, task.id, &reason, settings);
         }
     }

@@ -150,7 +150,7 @@ fn a_leader_without_the_mark_starts_no_successor_beside_the_task() {
 
 #[test]
 fn a_command_makes_the_stop_final_without_another_node() {
-    let commands: [fn(&mut World); 4] = [
+    let commands: [fn(&mut World); 3] = [
         |world| {
             world.commit(
                 Actor::Operator,
@@ -159,7 +159,6 @@ fn a_command_makes_the_stop_final_without_another_node() {
         },
         |world| world.drain("n1"),
         |world| world.scale("db", 0),
-        |world| world.image("db", "image:2"),
     ];
     for command in commands {
         let mut world = database(1, sticky);
@@ -170,6 +169,47 @@ fn a_command_makes_the_stop_final_without_another_node() {
         world.settle_for(6);
 
         assert!(is_stop_final(world.state.task(id).unwrap()), "{}", world.tasks("db"));
+    }
+}
+
+#[test]
+fn an_update_that_completes_on_other_nodes_makes_the_stop_final() {
+    let mut world = World::with_nodes(2).service_with("db", 2, sticky).settled();
+    let id = world.newest("db.1").id;
+    lose_node(&mut world, 12);
+
+    world.image("db", "image:2");
+    world.settle_for(6);
+
+    assert_eq!(world.update_status("db"), "completed: update completed");
+    assert!(is_stop_final(world.state.task(id).unwrap()), "{}", world.tasks("db"));
+}
+
+#[test]
+fn an_update_that_finds_only_an_absent_task_is_judged_after_its_return() {
+    for (crashes, expected) in
+        [(false, "completed"), (true, "paused: update paused due to failure")]
+    {
+        let mut world = database(1, sticky);
+        lose_node(&mut world, 12);
+        world.image("db", "image:2");
+        world.settle_for(6);
+        world.advance(12 * 3600);
+        world.settle();
+
+        world.node_state("n1", NodeState::Ready);
+        world.settle_for(3);
+        let new = world.newest("db.1");
+        assert!(new.is_running(), "{}", world.tasks("db"));
+        assert_eq!(new.spec, world.get("db").current.template);
+
+        if crashes {
+            world.report_task(&new, TaskState::Failed);
+        }
+        world.settle_for(6);
+
+        let status = world.update_status("db");
+        assert!(status.starts_with(expected), "{status}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests rolling updates.
 
+mod late_tasks;
 mod rollbacks;
 mod second_writes;
 
