@@ -341,7 +341,7 @@ fn check_unused<K: PayloadKind>(state: &State, object: &PayloadObject<K>) -> Api
         return refuse(users, "");
     }
 
-    let rollback_users = Vec::from_iter(list_rollback_users(state, needs_object));
+    let rollback_users = list_rollback_users(state, needs_object);
     if !rollback_users.is_empty() {
         return refuse(rollback_users, ROLLBACK_HINT);
     }

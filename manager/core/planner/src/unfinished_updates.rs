@@ -19,7 +19,7 @@ use crate::{
     },
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
+use swarm_state::{Change, Object, Service, Stack, StackRevision, State, StoredSpec, Task};
 use swarm_types::{FailureAction, ServiceSpec, TaskState, Timestamp, UpdateState};
 
 /// Follows Docker's text for an object in use, because the service's spec no longer names it.
@@ -103,17 +103,43 @@ pub fn pending_rollback<'a>(state: &State, service: &'a Service) -> Option<&'a S
     is_possible.then_some(&previous.spec)
 }
 
-/// Returns the services whose [`pending_rollback`] `needs` an object. Without that object their
-/// failed update would pause, and the replaced tasks would stay down.
+/// Returns the services that may still return to a spec that `needs` an object: by their
+/// [`pending_rollback`], or with their stack. Without that object the rollback would fail, and the
+/// replaced tasks would stay down.
+///
+/// The specs of a stack name their networks, and those of a service have their ids.
 pub fn list_rollback_users(
     state: &State,
     needs: impl Fn(&ServiceSpec) -> bool,
-) -> impl Iterator<Item = &Arc<Service>> {
-    state.services().filter(move |service| {
+) -> Vec<&Arc<Service>> {
+    let of_updates = state.services().filter(|service| {
         // This comes first because it reads no task.
         let has_needed = service.previous.as_ref().is_some_and(|previous| needs(&previous.spec));
         has_needed && pending_rollback(state, service).is_some()
-    })
+    });
+
+    // A removed service holds nothing, so that a stack can be removed during its deployment.
+    let revisions = state.stacks().iter().filter_map(|stack| pending_stack_rollback(state, stack));
+    let of_stacks = revisions
+        .flat_map(|revision| &revision.services)
+        .filter(|restored| needs(&restored.spec))
+        .filter_map(|restored| state.service_named(&restored.spec.name));
+
+    let mut users = Vec::from_iter(of_updates.chain(of_stacks));
+    users.sort_by_key(|service| service.id);
+    users.dedup_by_key(|service| service.id);
+    users
+}
+
+/// Returns the revision to which the running deployment of the stack returns, now or if it fails.
+fn pending_stack_rollback<'a>(state: &'a State, stack: &Stack) -> Option<&'a Arc<StackRevision>> {
+    let deployment = &stack.deployment;
+    if deployment.outcome.is_final() {
+        return None;
+    }
+
+    let revision = if deployment.is_rollback { deployment.target } else { deployment.fallback? };
+    state.stacks().revision(revision)
 }
 
 /// What a write means for the tasks that had the current spec.

@@ -463,3 +463,39 @@ async fn a_removal_is_one_write_and_ends_the_deployment() {
     assert_eq!((state.applied(), state.stacks().revisions().count()), (applied + 1, 0));
     assert!(state.access().policy("shop").is_some());
 }
+
+/// Starts a deployment that cannot end, after which no service uses `shop_key` or `shop_net`.
+async fn deploy_without_key_and_network(scope: &str) -> World {
+    let (world, deployer) = shop().await;
+    succeed(&world, &deployer, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
+
+    let web = with(service("shop_web"), "/TaskTemplate/Networks", json!([]));
+    let request = json!({"Stack": {"Services": [{"Spec": web}]}, "Rollback": scope});
+    allowed(world.post(DEPLOY, &request).await);
+    assert_eq!(settle(&world).await["Outcome"], "deploying");
+
+    world
+}
+
+#[tokio::test]
+async fn a_deployment_keeps_what_the_rollback_of_its_stack_needs() {
+    let paths = ["/secrets/shop_key", "/networks/shop_net"];
+
+    let world = deploy_without_key_and_network("stack").await;
+    for path in paths {
+        let (status, body) = world.delete(path).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST, "{path}");
+        assert!(message(&body).ends_with("an update may still roll back to it"), "{body}");
+    }
+
+    // `docker stack rm` removes the services first.
+    world.delete("/services/shop_web").await;
+    for path in paths {
+        assert_eq!(world.delete(path).await.0, StatusCode::NO_CONTENT, "{path}");
+    }
+
+    let world = deploy_without_key_and_network("service").await;
+    for path in paths {
+        assert_eq!(world.delete(path).await.0, StatusCode::NO_CONTENT, "{path}");
+    }
+}

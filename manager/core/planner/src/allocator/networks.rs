@@ -160,7 +160,12 @@ pub fn remove_network(
         Some(service) => return Err(NetworkInUse::Service(id, service.id)),
         None => {}
     }
-    if let Some(service) = list_rollback_users(state, needs_network).next() {
+
+    let needs_or_names_network = |spec: &ServiceSpec| {
+        needs_network(spec)
+            || spec.task_template.networks.iter().any(|n| n.target == network.spec.name)
+    };
+    if let Some(service) = list_rollback_users(state, needs_or_names_network).first() {
         return Err(NetworkInUse::Rollback(id, service.id));
     }
 
