@@ -460,12 +460,9 @@ impl Reconciler {
         let goal = TaskGoal::from_desired(task.desired_state);
         let recorded = task.recorded_state;
 
-        // An unreported task needs no inspection, because `create` adopts an existing container. A
-        // task that must stop does need one: its container may have started before a crash that
-        // lost both the record and the report.
-        let is_fresh = recorded <= TaskState::Assigned && goal < TaskGoal::Stopped;
+        let is_unreported = recorded <= TaskState::Assigned;
         self.add(id, record, Some((task, shared)), goal, recorded);
-        Some(if is_fresh { Observation::Missing } else { Observation::Unknown })
+        Some(if is_unreported { Observation::PresumedMissing } else { Observation::Unknown })
     }
 
     fn add(

@@ -51,6 +51,10 @@ pub(crate) enum Observation {
     Unknown,
     /// The container may have changed since the last inspection.
     Stale,
+    /// The managers have no report of the task, so it probably has no container. That suffices for
+    /// `create`, which adopts an existing one. It never ends a task: the container may have started
+    /// before a crash that lost both the record and the report.
+    PresumedMissing,
     Missing,
     Present(Container),
 }
@@ -59,7 +63,7 @@ impl Observation {
     pub(crate) fn container(&self) -> Option<&Container> {
         match self {
             Self::Present(container) => Some(container),
-            Self::Unknown | Self::Stale | Self::Missing => None,
+            Self::Unknown | Self::Stale | Self::PresumedMissing | Self::Missing => None,
         }
     }
 
@@ -185,7 +189,7 @@ pub(crate) fn must_stay_stopped(record: &TaskRecord, is_tolerated: bool) -> bool
 /// Stops a running container. Otherwise returns `stopped`, or `missing` if there is no container.
 fn stop_if_running(observed: &Observation, stopped: Action, missing: Action) -> Action {
     match observed {
-        Observation::Unknown | Observation::Stale => Action::Inspect,
+        Observation::Unknown | Observation::Stale | Observation::PresumedMissing => Action::Inspect,
         Observation::Missing => missing,
         Observation::Present(container) => match container.phase {
             Phase::Running(_) => Action::Stop,
@@ -197,12 +201,7 @@ fn stop_if_running(observed: &Observation, stopped: Action, missing: Action) -> 
 fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     match input.observed {
         Observation::Unknown | Observation::Stale => Action::Inspect,
-        Observation::Missing if !input.image_ready => Action::EnsureImage,
-        Observation::Missing if !input.awaits_volumes => Action::Create,
-        Observation::Missing if record.status.state < TaskState::Ready => {
-            Action::Transition(Transition::to(TaskState::Ready, "waiting for its volumes"))
-        }
-        Observation::Missing => Action::Wait,
+        Observation::PresumedMissing | Observation::Missing => prepare_container(record, input),
         Observation::Present(container) => match &container.phase {
             Phase::Created if record.status.state < TaskState::Ready => {
                 Action::Transition(Transition::to(TaskState::Ready, "prepared"))
@@ -216,9 +215,21 @@ fn prepare(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     }
 }
 
+fn prepare_container(record: &TaskRecord, input: &StepInput<'_>) -> Action {
+    if !input.image_ready {
+        Action::EnsureImage
+    } else if !input.awaits_volumes {
+        Action::Create
+    } else if record.status.state < TaskState::Ready {
+        Action::Transition(Transition::to(TaskState::Ready, "waiting for its volumes"))
+    } else {
+        Action::Wait
+    }
+}
+
 fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     match input.observed {
-        Observation::Unknown | Observation::Stale => Action::Inspect,
+        Observation::Unknown | Observation::Stale | Observation::PresumedMissing => Action::Inspect,
         Observation::Missing => Action::Transition(after_loss(record, input)),
         Observation::Present(container) => match &container.phase {
             Phase::Created if input.start_blocked => Action::Wait,
@@ -250,7 +261,7 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
 
 fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
     match input.observed {
-        Observation::Unknown | Observation::Stale => Action::Inspect,
+        Observation::Unknown | Observation::Stale | Observation::PresumedMissing => Action::Inspect,
         Observation::Missing => Action::Transition(after_loss(record, input)),
         Observation::Present(container) => match &container.phase {
             // This is not the container that ran, and a task never runs twice.

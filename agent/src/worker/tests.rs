@@ -570,6 +570,27 @@ async fn a_task_that_is_to_stop_is_found_without_its_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_before_the_adoption_of_a_container_is_reported_only_after_its_exit() {
+    let mut fixture = Fixture::new().await;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Running).await;
+    fixture.restart(false).await;
+    fixture.engine.take_operations();
+
+    // The managers never received a status. The volumes delay the `create` that would adopt the
+    // container, as a pull or the primary of a sidecar does.
+    let waiting = AssignedTask { awaits_volumes: true, ..task(1) };
+    fixture.assign(std::slice::from_ref(&waiting)).await;
+    fixture.reaches(waiting.id, TaskState::Ready).await;
+
+    fixture.assign(&[desired(TaskState::Shutdown, &waiting)]).await;
+    let status = fixture.reaches(waiting.id, TaskState::Shutdown).await;
+
+    assert!(status.container_status.is_some(), "the end was reported before the stop");
+    assert_eq!(verbs(&fixture.engine.take_operations()), ["stop"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_interim_status_is_reported_only_if_it_lasts() {
     let mut fixture = Fixture::new().await;
     fixture.engine.state().initial_health = Health::Starting;
