@@ -19,7 +19,7 @@ use swarm_access::{
 };
 use swarm_planner::{
     payloads::{remove_payload_versions, replace_payload_data},
-    unfinished_updates::{ROLLBACK_HINT, list_rollback_users},
+    pending_rollbacks::{ROLLBACK_HINT, list_rollback_users},
 };
 use swarm_state::{Change, Guard, Service, State, Table};
 use swarm_types::{

@@ -10,9 +10,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{
     autoscale::restored_count,
     canary::canary_count,
+    pending_rollbacks::pending_rollback,
     service_status::{job_size, replicas},
     specs::parse_constraints,
-    unfinished_updates::pending_rollback,
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{

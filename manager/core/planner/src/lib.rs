@@ -92,6 +92,7 @@ pub mod canary;
 pub mod commands;
 pub mod cron;
 pub mod payloads;
+pub mod pending_rollbacks;
 pub mod quorum;
 pub mod rebalance;
 pub mod restored_nodes;

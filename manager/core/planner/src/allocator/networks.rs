@@ -6,8 +6,8 @@
 //! operator may request both explicitly.
 
 use crate::{
+    pending_rollbacks::{ROLLBACK_HINT, list_rollback_users},
     predicates::{is_node_gone, needs_ingress},
-    unfinished_updates::{ROLLBACK_HINT, list_rollback_users},
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
