@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
     accounting::{resolve_partners, resolve_rivals},
     commands::remove_service,
-    scheduler::{LastingObstacle, preview_placement},
+    scheduler::{LastingObstacle, count_unmatched_tasks, preview_placement},
 };
 use swarm_state::{Service, State};
 use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
@@ -24,6 +24,12 @@ const TOGETHER_MAX: usize = 16;
 pub enum Infeasibility {
     #[error("service {job}: the job could never run: {reason}")]
     JobWithoutNode { job: String, reason: String },
+    #[error(
+        "service {service}: no node satisfies the new placement, so all tasks would stop; correct \
+         the constraints, or stop the tasks first with `swarm service update --detach \
+         --constraint-add node.id==none {service}`"
+    )]
+    GlobalWithoutNode { service: String },
     #[error(
         "service {follower}: it must run with {partner} ({WITH_LABEL}), which the stack lacks or \
          scales to zero"
@@ -57,6 +63,7 @@ impl PlannedStack<'_> {
     pub fn find_infeasibilities(&self) -> Vec<Infeasibility> {
         let mut found = self.find_jobs_without_node();
         for (service, _) in &self.services {
+            found.extend(self.find_global_without_node(service));
             found.extend(self.find_missing_partner(service));
             found.extend(self.find_rival_partners(service));
         }
@@ -107,6 +114,19 @@ impl PlannedStack<'_> {
             // As with Docker, the node may join or get its label while the deployment waits.
             LastingObstacle::NoMatchingNode => false,
         }
+    }
+
+    /// The deployment would stop the service, and then succeed with no task to judge.
+    fn find_global_without_node(&self, service: &Service) -> Option<Infeasibility> {
+        let old = self.before.service(service.id)?;
+
+        // The tasks of a service that has just been paused stop without this deployment.
+        let is_stopping = count_unmatched_tasks(self.before, old) > 0;
+        if is_stopping || count_unmatched_tasks(self.after, service) == 0 {
+            return None;
+        }
+
+        Some(Infeasibility::GlobalWithoutNode { service: name_of(service) })
     }
 
     fn find_missing_partner(&self, follower: &Service) -> Option<Infeasibility> {
@@ -223,7 +243,7 @@ impl PlannedStack<'_> {
     }
 }
 
-/// A global service is ready with no task at all.
+/// A global service that matches no node is ready with no task at all.
 fn needs_node(service: &Service) -> bool {
     service.current.spec.mode.global.is_none() && !is_scaled_to_zero(service)
 }

@@ -304,6 +304,26 @@ services:
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_placement_that_stops_all_tasks_of_a_global_service_is_refused() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file = "services:
+  proxy: {image: x, deploy: {mode: global, placement: {constraints: [RUNNING]}}}
+  gpu: {image: x, deploy: {mode: global, placement: {constraints: [IDLE]}}}";
+    let first = file.replace("RUNNING", "").replace("IDLE", "node.labels.gpu==a");
+    allowed(admin.post(DEPLOY, &request_of(&admin, &first).await).await);
+    settle(&world).await;
+
+    for (running, refusal) in [
+        ("node.labels.typo==yes", "shop_proxy: no node satisfies the new placement"),
+        ("node.role==manager", ""),
+    ] {
+        let changed = file.replace("RUNNING", running).replace("IDLE", "node.labels.gpu==b");
+        expect_refusal(&admin, &changed, refusal).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_whose_partner_comes_later_or_never_is_refused() {
     const LATE: &str = "shop_a: it must run with shop_b (swarm.placement.with), which is deployed";
     let (world, deployer) = shop().await;

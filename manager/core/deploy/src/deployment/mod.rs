@@ -2,6 +2,7 @@
 //! decides how each service has fared, `steps.rs` writes what is due, and `verdict.rs` ends it.
 
 mod baseline;
+mod global_nodes;
 mod jobs;
 mod judgement;
 mod observation;

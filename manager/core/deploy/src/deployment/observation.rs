@@ -1,5 +1,6 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
+use super::global_nodes::GlobalNodes;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use swarm_health::{
     CleanExit, Reason, awaited_conditions, is_recycled, is_stopped_by_client, probation,
@@ -7,10 +8,10 @@ use swarm_health::{
 use swarm_planner::{
     predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
-    specs::{is_up_to_date, parse_constraints},
+    specs::is_up_to_date,
 };
-use swarm_state::{Node, Service, State, Task, has_probed_primary};
-use swarm_types::{Availability, NodeId, NodeState, TaskState, Timestamp, restart::RestartRules};
+use swarm_state::{Service, State, Task, has_probed_primary};
+use swarm_types::{NodeId, TaskState, Timestamp, restart::RestartRules};
 
 /// A slot with this many failures is in a crash loop.
 const CRASH_LOOP_FAILURES: u64 = 3;
@@ -59,6 +60,8 @@ pub(super) struct Observation<'a> {
     pub(super) progressed_at: Timestamp,
     /// The service has `swarm.primary`, and its name leads to none of its running tasks.
     pub(super) lacks_primary: bool,
+    /// The service is global and runs nowhere, because each node that matches it is unavailable.
+    pub(super) lacks_node: bool,
 }
 
 impl<'a> Observation<'a> {
@@ -78,6 +81,7 @@ impl<'a> Observation<'a> {
             slots.entry((task.slot, node)).or_default().push(task);
         }
 
+        let mut awaits_node = false;
         let desired = match &mode.replicated_job {
             // A deployment neither awaits nor judges the runs of a schedule.
             _ if service.schedule.is_some() => {
@@ -85,7 +89,12 @@ impl<'a> Observation<'a> {
                 0
             }
             Some(job) => job_size(job).1,
-            None if is_global => retain_eligible_nodes(state, counted, &mut slots),
+            None if is_global => {
+                let nodes = GlobalNodes::of(state, counted);
+                slots.retain(|(_, node), _| node.is_some_and(|id| nodes.judged.contains(&id)));
+                awaits_node = nodes.are_all_unavailable;
+                nodes.count_desired_tasks(counted)
+            }
             None => replicas(counted),
         };
 
@@ -105,6 +114,7 @@ impl<'a> Observation<'a> {
             probation_end: Timestamp::default(),
             progressed_at: Timestamp::default(),
             lacks_primary: false,
+            lacks_node: false,
         };
 
         for mut tasks in slots.into_values() {
@@ -123,6 +133,7 @@ impl<'a> Observation<'a> {
         observation.lacks_primary = has_running_task
             && service.primary_probe().is_some()
             && !has_probed_primary(state, service);
+        observation.lacks_node = awaits_node && observation.started == 0;
         observation
     }
 
@@ -321,6 +332,7 @@ impl<'a> Observation<'a> {
             && self.last_failure.is_none()
             && self.exhausted.is_empty()
             && self.unhealthy_task().is_none()
+            && !self.lacks_node
             && !has_trouble
     }
 
@@ -344,6 +356,10 @@ impl<'a> Observation<'a> {
     pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
         if self.is_ready() && self.lacks_primary {
             return Some("no task passes the probe of swarm.primary".to_owned());
+        }
+
+        if self.lacks_node {
+            return Some("none of its nodes is available".to_owned());
         }
 
         let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
@@ -377,34 +393,4 @@ fn has_started(task: &Task) -> bool {
     let has_process =
         task.status.container_status.as_ref().is_some_and(|container| container.pid != 0);
     task.is_observed_running() || task.observed_state() == TaskState::Starting && has_process
-}
-
-/// Returns the number of nodes that must have a task. A node that reconnects after an election
-/// still counts.
-fn retain_eligible_nodes(state: &State, service: &Service, slots: &mut Slots<'_>) -> u64 {
-    let placement = service.current.spec.task_template.placement.as_ref();
-    let constraints = placement
-        .and_then(|placement| parse_constraints(&placement.constraints).ok())
-        .unwrap_or_default();
-    let excluded = swarm_planner::orchestrator::nodes_excluded_by_affinity(state, service);
-
-    let is_eligible = |node: &Node| {
-        let api = &node.api;
-        let has_connected = !api.description.hostname.is_empty();
-        let is_usable = has_connected
-            && api.status.state != NodeState::Down
-            && !api.description.engine.unresponsive
-            && !excluded.contains(&api.id);
-        is_usable
-            && api.spec.availability == Availability::Active
-            && constraints.iter().all(|constraint| constraint.matches(node))
-    };
-
-    slots.retain(|(_, node), _| {
-        node.and_then(|id| state.node(id)).is_some_and(|node| is_eligible(node))
-    });
-
-    // A job that has run nowhere has not completed.
-    let count = state.nodes().filter(|node| is_eligible(node)).count() as u64;
-    if service.job.is_some() { count.max(1) } else { count }
 }

@@ -215,7 +215,7 @@ fn judge_dependency(
                 || observed.crashed_at.is_some() && task.status.state < TaskState::Starting)
     };
 
-    if observed.desired == 0 {
+    if observed.desired == 0 || observed.lacks_node {
         let counted = &state.primary_of(&service.current.spec).unwrap_or(service).current.spec;
         let scaled =
             format!("has no replicas. `swarm service scale {}=1` starts it.", counted.name);

@@ -103,3 +103,13 @@ fn a_rollback_rejects_a_version_until_the_next_one() {
     world.rotate_secret();
     assert!(world.obstacles("web").rejected_payloads.is_empty());
 }
+
+#[test]
+fn a_global_dependency_without_an_available_node_is_not_awaited() {
+    let mut world = World::deployed("db=1 global; web=1 healthy:db");
+
+    world.edit_nodes(|node| node.spec.availability = Availability::Drain);
+    world.run_for(10);
+
+    assert_eq!(failures(&world), "web depends on db, which has no suitable node.");
+}

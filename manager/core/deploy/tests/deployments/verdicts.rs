@@ -1,6 +1,6 @@
 use crate::world::World;
 use swarm_types::{
-    NodeState, TaskCause, TaskState, TaskStatus,
+    Availability, NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{RollbackScope::*, ServicePhase},
 };
 
@@ -406,4 +406,52 @@ fn a_claim_under_the_former_probe_lets_no_deployment_succeed() {
 
     let verdict = world.finish();
     assert!(verdict.ends_with("db: no task passes the probe of swarm.primary"), "{verdict}");
+}
+
+#[test]
+fn a_global_service_whose_nodes_are_all_unavailable_fails_each_attempt() {
+    let outages: [fn(&mut swarm_types::Node); 3] = [
+        |node| node.status.state = NodeState::Down,
+        |node| node.spec.availability = Availability::Drain,
+        |node| node.description.engine.unresponsive = true,
+    ];
+    for outage in outages {
+        let mut world = World::deployed("db=1 global");
+        world.edit_nodes(outage);
+
+        let verdicts = [world.deploy("db=bad global"), world.deploy("db=bad global")];
+
+        for verdict in verdicts {
+            assert!(verdict.ends_with("db: none of its nodes is available"), "{verdict}");
+        }
+    }
+}
+
+#[test]
+fn a_global_service_is_judged_when_its_node_returns() {
+    for (image, outcome, images) in
+        [("2", "succeeded", "db=2 web=2"), ("unhealthy", "rolled", "db=1 web=1")]
+    {
+        let mut world = World::deployed("db=1 global; web=1 x0");
+        world.edit_nodes(|node| node.spec.availability = Availability::Drain);
+        world.start(&format!("db={image} global; web=2 x0 healthy:db"), Stack);
+        world.run_for(60);
+        assert_eq!(world.images(), format!("db={image} web=1"));
+
+        world.edit_nodes(|node| node.spec.availability = Availability::Active);
+
+        let verdict = world.finish();
+        assert!(verdict.starts_with(outcome), "{verdict}");
+        assert_eq!(world.images(), images);
+    }
+}
+
+#[test]
+fn a_global_service_is_ready_on_paused_nodes_and_without_a_matching_node() {
+    let file = "db=1 global; gpu=1 global nowhere";
+    let mut world = World::deployed(file);
+
+    world.edit_nodes(|node| node.spec.availability = Availability::Pause);
+
+    assert_eq!(world.deploy(file), "succeeded");
 }

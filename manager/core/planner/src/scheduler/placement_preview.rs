@@ -15,6 +15,7 @@ use crate::{
     predicates::is_live,
     service_status::{job_size, replicas},
     specs::{
+        parse_constraints,
         spec_diff::is_up_to_date,
         template::{Template, Templates},
     },
@@ -131,7 +132,7 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
             departure_warnings(&preview.records, service),
             replacement_warnings(&preview.records, service),
             Vec::from_iter(autoscale_warning(state, service)),
-            Vec::from_iter(warn_of_no_node(state, service, &preview.templates)),
+            Vec::from_iter(warn_of_no_node(state, service)),
         ];
         forecast
             .data_warnings
@@ -141,16 +142,29 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     PlacementForecast { unplaceable: preview.unplaceable, ..forecast }
 }
 
-/// A constraint that no node satisfies is the usual way to pause a global service. But a typing
-/// error has the same effect, and leaves no pending task that could show it.
-fn warn_of_no_node(state: &State, service: &Service, templates: &Templates) -> Option<String> {
-    let template = templates.get(service.current.template)?;
-    let is_global = service.current.spec.mode.global.is_some();
-    if !is_global || state.nodes().any(|node| template.fits(node)) {
-        return None;
+/// Counts the live tasks of a global service whose constraints no node satisfies. They all stop.
+///
+/// Such a constraint is the usual way to pause a global service. But a typing error has the same
+/// effect, and leaves no pending task that could show it.
+#[must_use]
+pub fn count_unmatched_tasks(state: &State, service: &Service) -> usize {
+    let spec = &service.current.spec;
+    let (Some(_), Some(placement)) = (&spec.mode.global, &spec.task_template.placement) else {
+        return 0;
+    };
+
+    let has_node = parse_constraints(&placement.constraints).is_ok_and(|constraints| {
+        state.nodes().any(|node| constraints.iter().all(|constraint| constraint.matches(node)))
+    });
+    if has_node {
+        return 0;
     }
 
-    let count = state.tasks_of_service(service.id).filter(|task| is_live(task)).count();
+    state.tasks_of_service(service.id).filter(|task| is_live(task)).count()
+}
+
+fn warn_of_no_node(state: &State, service: &Service) -> Option<String> {
+    let count = count_unmatched_tasks(state, service);
     if count == 0 {
         return None;
     }
