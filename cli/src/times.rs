@@ -55,7 +55,7 @@ fn date(text: &str) -> Result<jiff::Timestamp, String> {
         .map_err(|_| format!("failed to parse value as time or duration: {text:?}"))?;
 
     local
-        .to_zoned(jiff::tz::TimeZone::system())
+        .to_zoned_datetime(jiff::tz::TimeZone::system())
         .map(|zoned| zoned.timestamp())
         .map_err(|error| error.to_string())
 }

@@ -69,7 +69,7 @@ impl Error {
         match self {
             Self::MeshTaken(_) => true,
             Self::Netlink { source: rtnetlink::Error::NetlinkError(error), .. } => {
-                error.raw_code().abs() == nix::libc::EEXIST
+                error.code.abs() == nix::libc::EEXIST
             }
             _ => false,
         }

@@ -117,7 +117,7 @@ pub(crate) fn ensure_uplink_ipv6(
 
 /// Accepts replies to ::1 on this device.
 async fn add_loopback_route(kernel: &Kernel, device: u32) -> Result<(), Error> {
-    let own = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new()
+    let own = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new_static()
         .destination_prefix(Ipv6Addr::LOCALHOST, 128)
         .output_interface(device)
         .table_id(LOCAL)
@@ -125,7 +125,7 @@ async fn add_loopback_route(kernel: &Kernel, device: u32) -> Result<(), Error> {
         // Routes with equal metrics would replace each other.
         .priority(device)
         .build();
-    kernel.handle.route().add(own).replace().execute().await.map_err(Error::netlink("route ::1"))
+    kernel.handle.route().replace(own).execute().await.map_err(Error::netlink("route ::1"))
 }
 
 /// Brings the mesh device up, if it exists, and routes remote tasks through it. Its nftables rules
@@ -191,8 +191,7 @@ async fn route_ingress(
             Err(_) => kernel
                 .handle
                 .route()
-                .add(to_subnet)
-                .replace()
+                .replace(to_subnet)
                 .execute()
                 .await
                 .map_err(Error::netlink("route the ingress network"))?,

@@ -36,12 +36,11 @@ pub(crate) fn send_request<Response: NetlinkDeserializable>(
     socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
 
     // An error quotes the whole request.
-    let mut packet = Vec::with_capacity(PACKET_BYTES_MAX + bytes.len());
+    let mut packet = vec![0; PACKET_BYTES_MAX + bytes.len()];
     loop {
-        packet.clear();
-        socket.recv(&mut packet, 0)?;
+        let received = socket.recv(&mut packet, 0)?;
 
-        let mut rest = packet.as_slice();
+        let mut rest = &packet[..received];
         while !rest.is_empty() {
             let message =
                 NetlinkMessage::<Response>::deserialize(rest).map_err(io::Error::other)?;

@@ -12,10 +12,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use netlink_sys::{
-    Socket,
-    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
-};
+use netlink_sys::Socket;
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -220,9 +218,9 @@ fn open(
     Ok(subscription)
 }
 
-fn listen(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
-    let mut socket = Socket::new(protocol)?;
-    socket.set_non_blocking(true)?;
+fn listen(protocol: i32, groups: &[u32]) -> io::Result<Socket> {
+    let socket = Socket::new(protocol)?;
+    socket.set_nonblocking(true)?;
     socket.bind_auto()?;
     groups.iter().try_for_each(|group| socket.add_membership(*group))?;
     Ok(socket)
@@ -253,9 +251,13 @@ async fn forward_events(socket: Arc<AsyncFd<Socket>>, filter: EventFilter, chang
 fn receive(socket: &Socket) -> io::Result<Option<Vec<u8>>> {
     // Do not peek at the length first: the socket has two readers, so the next read may return
     // another packet.
-    let mut packet = Vec::with_capacity(PACKET_BYTES);
+    let mut packet = vec![0; PACKET_BYTES];
     match socket.recv(&mut packet, nix::libc::MSG_TRUNC) {
-        Ok(length) => Ok((length == packet.len()).then_some(packet)),
+        Ok(length) if length > packet.len() => Ok(None),
+        Ok(length) => {
+            packet.truncate(length);
+            Ok(Some(packet))
+        }
         Err(error) if error.raw_os_error() == Some(nix::libc::ENOBUFS) => Ok(None),
         Err(error) => Err(error),
     }

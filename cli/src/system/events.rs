@@ -111,7 +111,7 @@ fn line(event: &Event) -> String {
     let nanos =
         if event.nanos == 0 { event.seconds.saturating_mul(1_000_000_000) } else { event.nanos };
     let time = jiff::Timestamp::from_nanosecond(i128::from(nanos)).unwrap_or_default();
-    let time = time.to_zoned(jiff::tz::TimeZone::system());
+    let time = time.to_zoned_datetime(jiff::tz::TimeZone::system());
     let zone =
         if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%:z").to_string() };
 

@@ -44,7 +44,8 @@ pub(crate) fn run_job(
         Operation::Survey { known } => outcome.survey = open()?.survey(&known)?,
         Operation::RecordEpoch(record) => open()?.record_epoch(&record)?,
         Operation::Forget(ids) => {
-            outcome.has_retired_data = forget_snapshots(&open()?, &ids, jiff::Timestamp::now())?
+            outcome.has_retired_data =
+                forget_snapshots(&open()?, &ids, rustic_core::jiff::Timestamp::now())?
         }
         Operation::Measure => outcome.stored_bytes = OpenRepository::measure(&location)?,
         Operation::RemoveIfEmpty => open()?.remove_if_empty()?,

@@ -107,62 +107,118 @@ macro_rules! id {
     };
 }
 
-id!(/// A cluster: O of every certificate.
-    ClusterId);
-id!(/// A host in the cluster: CN of its certificate.
-    NodeId);
-id!(/// A service.
-    ServiceId);
-id!(/// A Swarm task: one attempt to run one container.
-    TaskId);
-id!(/// A cluster network.
-    NetworkId);
-id!(/// A secret.
-    SecretId);
-id!(/// A config.
-    ConfigId);
-id!(/// A secret or a config.
-    PayloadId);
-id!(/// The certificates of one name of the reverse proxy.
-    CertificateId);
-id!(/// A user of the API port.
-    UserId);
-id!(/// One certificate or token of a user.
-    CredentialId);
-id!(/// The login of the cluster or of one stack to one registry.
-    RegistryLoginId);
-id!(/// A provider of single sign-on.
-    SsoProviderId);
-id!(/// One rule of such a provider.
-    SsoRuleId);
-id!(/// The token with which a job has logged in.
-    SpentTokenId);
-id!(/// A login link, and the session of a browser that it becomes.
-    BrowserSessionId);
-id!(/// The grants and the quota of one stack name.
-    StackPolicyId);
-id!(/// A stack that the leader deploys.
-    StackId);
-id!(/// The specs of one revision of a stack.
-    StackRevisionId);
-id!(/// The record of the local volumes with one name.
-    VolumeId);
-id!(/// One move of volumes between two nodes.
-    VolumeMoveId);
-id!(/// Something that has a repository of backups.
-    BackupSourceId);
-id!(/// The backup or the verification of some sources.
-    BackupRunId);
-id!(/// A receiver of alerts.
-    AlertChannelId);
-id!(/// A task template, which the tasks of one service version share.
-    SpecId);
-id!(/// One connection between an agent and a manager.
-    SessionId);
-id!(/// One client's request for the logs of tasks.
-    SubscriptionId);
-id!(/// One byte stream from a manager to a node.
-    StreamId);
+id!(
+    /// A cluster: O of every certificate.
+    ClusterId
+);
+id!(
+    /// A host in the cluster: CN of its certificate.
+    NodeId
+);
+id!(
+    /// A service.
+    ServiceId
+);
+id!(
+    /// A Swarm task: one attempt to run one container.
+    TaskId
+);
+id!(
+    /// A cluster network.
+    NetworkId
+);
+id!(
+    /// A secret.
+    SecretId
+);
+id!(
+    /// A config.
+    ConfigId
+);
+id!(
+    /// A secret or a config.
+    PayloadId
+);
+id!(
+    /// The certificates of one name of the reverse proxy.
+    CertificateId
+);
+id!(
+    /// A user of the API port.
+    UserId
+);
+id!(
+    /// One certificate or token of a user.
+    CredentialId
+);
+id!(
+    /// The login of the cluster or of one stack to one registry.
+    RegistryLoginId
+);
+id!(
+    /// A provider of single sign-on.
+    SsoProviderId
+);
+id!(
+    /// One rule of such a provider.
+    SsoRuleId
+);
+id!(
+    /// The token with which a job has logged in.
+    SpentTokenId
+);
+id!(
+    /// A login link, and the session of a browser that it becomes.
+    BrowserSessionId
+);
+id!(
+    /// The grants and the quota of one stack name.
+    StackPolicyId
+);
+id!(
+    /// A stack that the leader deploys.
+    StackId
+);
+id!(
+    /// The specs of one revision of a stack.
+    StackRevisionId
+);
+id!(
+    /// The record of the local volumes with one name.
+    VolumeId
+);
+id!(
+    /// One move of volumes between two nodes.
+    VolumeMoveId
+);
+id!(
+    /// Something that has a repository of backups.
+    BackupSourceId
+);
+id!(
+    /// The backup or the verification of some sources.
+    BackupRunId
+);
+id!(
+    /// A receiver of alerts.
+    AlertChannelId
+);
+id!(
+    /// A task template, which the tasks of one service version share.
+    SpecId
+);
+id!(
+    /// One connection between an agent and a manager.
+    SessionId
+);
+id!(
+    /// One client's request for the logs of tasks.
+    SubscriptionId
+);
+id!(
+    /// One byte stream from a manager to a node.
+    StreamId
+);
 
 /// Supplies the bytes of new ids: random in a daemon, seeded in tests and in the simulation.
 pub trait IdSource {

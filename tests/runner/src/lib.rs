@@ -69,7 +69,6 @@ struct Options {
 }
 
 /// Runs what the command line selects. The longest scenarios should come first.
-#[must_use]
 pub fn main(all: &[Scenario]) -> ExitCode {
     let options = Options::parse();
     let filter = &options.filter;

@@ -234,7 +234,8 @@ fn transitive_dependencies(graph: &Graph, from: &str) -> BTreeMap<String, String
 
 /// Finds calls of clocks in the sources of a pure crate.
 fn find_clocks(directory: &Path, violations: &mut Vec<String>) -> Result<()> {
-    const CLOCKS: &[&str] = &["SystemTime::now", "Instant::now", "Timestamp::now", "Zoned::now"];
+    const CLOCKS: &[&str] =
+        &["SystemTime::now", "Instant::now", "Timestamp::now", "ZonedDateTime::now"];
     let entries = std::fs::read_dir(directory)
         .with_context(|| format!("could not read {}", directory.display()))?;
     for entry in entries {

@@ -4,18 +4,26 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
+use std::pin::pin;
 
-use futures_util::TryStreamExt as _;
+use futures_util::{Stream, StreamExt as _};
 use ipnet::IpNet;
 use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
-    InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+    InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
+use netlink_packet_route::{AddressFamily, rule::RuleMessage};
+use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
+use crate::desired::Family;
 use crate::error::Error;
 use crate::report::Report;
+
+/// A host that starts many containers interrupts several dumps in a row. After this many, the
+/// listing fails.
+const DUMP_ATTEMPTS_MAX: usize = 100;
 
 /// An rtnetlink connection.
 #[derive(Debug)]
@@ -70,24 +78,25 @@ impl Kernel {
     }
 
     pub(crate) async fn links(&self) -> Result<BTreeMap<String, Link>, Error> {
-        let mut links = BTreeMap::new();
-        let mut found = self.handle.link().get().execute();
-        while let Some(message) = found.try_next().await.map_err(Error::netlink("list devices"))? {
-            links.extend(read_link(&message));
-        }
-        Ok(links)
+        Ok(self.dump_links().await?.iter().filter_map(read_link).collect())
+    }
+
+    pub(crate) async fn dump_links(&self) -> Result<Vec<LinkMessage>, Error> {
+        dump("list devices", || self.handle.link().dump().execute()).await
+    }
+
+    pub(crate) async fn dump_addresses(&self) -> Result<Vec<AddressMessage>, Error> {
+        dump("list addresses", || self.handle.address().dump().execute()).await
+    }
+
+    pub(crate) async fn dump_rules(&self, family: Family) -> Result<Vec<RuleMessage>, Error> {
+        let family = address_family(family);
+        dump("list rules", || self.handle.rule().dump().match_family(family).execute()).await
     }
 
     /// Returns each address with the index of its device.
     pub(crate) async fn addresses(&self) -> Result<Vec<(u32, IpNet)>, Error> {
-        let messages: Vec<_> = self
-            .handle
-            .address()
-            .get()
-            .execute()
-            .try_collect()
-            .await
-            .map_err(Error::netlink("list addresses"))?;
+        let messages = self.dump_addresses().await?;
 
         let read = |message: &AddressMessage| {
             let address = IpNet::new(local_address(message)?, message.header.prefix_len).ok()?;
@@ -98,9 +107,8 @@ impl Kernel {
 
     /// The index of the device that has an address.
     pub(crate) async fn device_with(&self, address: IpAddr) -> Result<Option<u32>, Error> {
-        let mut found = self.handle.address().get().set_address_filter(address).execute();
-        let message = found.try_next().await.map_err(Error::netlink("list addresses"))?;
-        Ok(message.map(|message| message.header.index))
+        let addresses = self.addresses().await?;
+        Ok(addresses.iter().find(|(_, own)| own.addr() == address).map(|(index, _)| *index))
     }
 
     /// The MTU of the device that has an address.
@@ -111,7 +119,7 @@ impl Kernel {
 
     /// Succeeds if the device no longer exists.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), Error> {
-        ignore(self.handle.link().del(index).execute().await, nix::libc::ENODEV)
+        ignore(self.handle.link().del_ifindex(index).execute().await, nix::libc::ENODEV)
             .map_err(Error::netlink(format!("remove device {index}")))
     }
 
@@ -124,7 +132,7 @@ impl Kernel {
     }
 
     pub(crate) async fn set_up(&self, index: u32) -> Result<(), Error> {
-        let message = LinkUnspec::new_with_index(index).up().build();
+        let message = LinkUnspec::new_with_ifindex(index).up().build();
         self.handle
             .link()
             .set(message)
@@ -168,16 +176,11 @@ impl Kernel {
         bits: u8,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let found = self
-            .handle
-            .address()
-            .get()
-            .set_link_index_filter(index)
-            .set_address_filter(address)
-            .execute();
-        let found: Vec<_> = found.try_collect().await.map_err(Error::netlink("list addresses"))?;
+        let addresses = self.addresses().await?;
+        let is_present =
+            addresses.iter().any(|(link, own)| *link == index && own.addr() == address);
 
-        if found.is_empty() {
+        if !is_present {
             self.add_address(index, address, bits).await?;
             report.record_addition(format_args!("address {address}/{bits}"));
         }
@@ -185,7 +188,7 @@ impl Kernel {
     }
 
     pub(crate) async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), Error> {
-        let message = LinkUnspec::new_with_index(index).mtu(mtu).build();
+        let message = LinkUnspec::new_with_ifindex(index).mtu(mtu).build();
         self.handle
             .link()
             .set(message)
@@ -195,7 +198,7 @@ impl Kernel {
     }
 
     async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
-        let mut message = LinkUnspec::new_with_index(index).build();
+        let mut message = LinkUnspec::new_with_ifindex(index).build();
         message.attributes.push(LinkAttribute::Group(group));
         self.handle
             .link()
@@ -222,7 +225,7 @@ impl Kernel {
             .build();
         peer.attributes.extend(with_mac(there.mac));
 
-        let info = InfoData::Veth(netlink_packet_route::link::InfoVeth::Peer(peer));
+        let info = InfoData::Veth(vec![InfoVeth::Peer(peer)]);
         let mut pair = LinkMessageBuilder::<LinkVeth>::new(here.name, there.name)
             .set_info_data(info)
             .mtu(mtu)
@@ -236,7 +239,7 @@ impl Kernel {
 
     /// Stores the task's IPv6 address in the device's alias.
     pub(crate) async fn set_ipv6(&self, index: u32, address: Ipv6Addr) -> Result<(), Error> {
-        let mut message = LinkUnspec::new_with_index(index).build();
+        let mut message = LinkUnspec::new_with_ifindex(index).build();
         message.attributes.push(LinkAttribute::IfAlias(address.to_string()));
         self.handle
             .link()
@@ -255,11 +258,56 @@ impl Kernel {
         bits: u8,
     ) -> Result<(), Error> {
         let what = format!("add the address {address}/{bits}");
-        let mut request = self.handle.address().add(index, address, bits).replace();
+        let mut request = self.handle.address().replace_ip(index, address, bits);
         if address.is_ipv6() {
-            request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+            request.message_mut().header.flags = AddressHeaderFlags::NoDad;
         }
         request.execute().await.map_err(Error::netlink(what))
+    }
+}
+
+/// Returns the entries of a whole dump. `request` starts an attempt.
+///
+/// The kernel marks a dump as interrupted if its table changes meanwhile, as when dockerd adds a
+/// device. Such a dump may lack entries that have not changed, so it is repeated.
+pub(crate) async fn dump<T, S>(what: &str, mut request: impl FnMut() -> S) -> Result<Vec<T>, Error>
+where
+    S: Stream<Item = Result<T, rtnetlink::Error>>,
+{
+    for _ in 0..DUMP_ATTEMPTS_MAX {
+        match collect_entries(request()).await {
+            Err(rtnetlink::Error::IncompleteDump) => {}
+            result => return result.map_err(Error::netlink(what)),
+        }
+    }
+
+    Err(Error::netlink(what)(rtnetlink::Error::IncompleteDump))
+}
+
+async fn collect_entries<T>(
+    responses: impl Stream<Item = Result<T, rtnetlink::Error>>,
+) -> Result<Vec<T>, rtnetlink::Error> {
+    let mut responses = pin!(responses);
+    let mut entries = Vec::new();
+
+    while let Some(response) = responses.next().await {
+        match response {
+            Ok(entry) => entries.push(entry),
+            // An unusual device or route of other software must not stop the data plane.
+            Err(rtnetlink::Error::NetlinkProtoError(
+                error @ NetlinkProtoError::MalformedMessage { .. },
+            )) => tracing::debug!(%error, "skipped a netlink entry that cannot be decoded"),
+            Err(error) => return Err(error),
+        }
+    }
+
+    Ok(entries)
+}
+
+pub(crate) fn address_family(family: Family) -> AddressFamily {
+    match family {
+        Family::V4 => AddressFamily::Inet,
+        Family::V6 => AddressFamily::Inet6,
     }
 }
 
@@ -269,7 +317,7 @@ pub(crate) fn ignore(
     code: i32,
 ) -> Result<(), rtnetlink::Error> {
     match result {
-        Err(rtnetlink::Error::NetlinkError(error)) if error.raw_code().abs() == code => Ok(()),
+        Err(rtnetlink::Error::NetlinkError(error)) if error.code.abs() == code => Ok(()),
         other => other,
     }
 }
@@ -357,4 +405,27 @@ fn read_vxlan(info: &LinkInfo) -> Option<Vxlan> {
         }
     }
     Some(vxlan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream;
+    use rtnetlink::Error::IncompleteDump;
+
+    #[tokio::test]
+    async fn an_interrupted_dump_is_discarded_and_repeated() {
+        let mut attempts = [vec![Ok(1), Err(IncompleteDump)], vec![Ok(2), Ok(3)]].into_iter();
+
+        let entries = dump("list", || stream::iter(attempts.next().unwrap())).await;
+
+        assert_eq!(entries.unwrap(), [2, 3]);
+    }
+
+    #[tokio::test]
+    async fn a_dump_that_is_always_interrupted_fails() {
+        let entries = dump("list", || stream::iter([Ok(1), Err(IncompleteDump)])).await;
+
+        assert!(matches!(entries, Err(Error::Netlink { source: IncompleteDump, .. })));
+    }
 }

@@ -1,18 +1,17 @@
 //! Tells the virtual devices of the host from its physical ones: `docker0` has the kind `bridge`,
 //! and `eth0` has none.
 //!
-//! It decodes only the name and the kind. `rtnetlink` decodes every attribute and skips a device
-//! where that fails, which would then count as physical.
+//! It decodes only the name and the kind. `Kernel::links` decodes every attribute and skips a
+//! device where that fails, which would then count as physical.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader};
-use netlink_packet_route::{RouteNetlinkMessage, link::LinkMessage};
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
-use nix::libc::{IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO};
+use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
+use netlink_sys::Socket;
+use nix::libc::{IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO, NETLINK_ROUTE, RTM_GETLINK};
 use socket2::SockRef;
 
 use crate::netlink::{find_attribute, send_request};
@@ -28,13 +27,29 @@ pub fn observe_link_kinds() -> io::Result<BTreeMap<String, String>> {
     SockRef::from(&socket).set_read_timeout(Some(RECEIVE_TIMEOUT))?;
 
     let mut kinds = BTreeMap::new();
-    let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-    send_request(&socket, request, NLM_F_DUMP, |link: LinkSummary| {
+    send_request(&socket, AllLinksRequest, NLM_F_DUMP, |link: LinkSummary| {
         if let (Some(name), Some(kind)) = (link.name, link.kind) {
             kinds.insert(name, kind);
         }
     })?;
     Ok(kinds)
+}
+
+/// An `ifinfomsg` of zeros selects all devices.
+struct AllLinksRequest;
+
+impl NetlinkSerializable for AllLinksRequest {
+    fn message_type(&self) -> u16 {
+        RTM_GETLINK
+    }
+
+    fn buffer_len(&self) -> usize {
+        LINK_HEADER_BYTES
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.fill(0);
+    }
 }
 
 struct LinkSummary {

@@ -5,18 +5,16 @@
 //! `netfilter::mesh_marks` has marked. Another one selects it if the host has no way to the subnet,
 //! because the kernel needs some route for a reply and for `rp_filter`.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{RouteProtocol, RouteScope};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use nix::libc;
-use rtnetlink::{IpVersion, RouteMessageBuilder};
+use rtnetlink::{RouteMessageBuilder, RuleMessageBuilder};
 
 use crate::desired::{Family, Network};
-use crate::devices::kernel::{Kernel, ignore};
+use crate::devices::kernel::{Kernel, address_family, ignore};
 use crate::devices::routes::{MainRoute, Value, match_any, observe_main_routes};
 use crate::error::Error;
 use crate::names::{Prefix, TO_TASK_MARK};
@@ -54,21 +52,23 @@ pub(crate) async fn ensure_rules(
             continue;
         }
 
-        let mut request = kernel
-            .handle
-            .rule()
-            .add()
+        let mut message = RuleMessageBuilder::<IpAddr>::new()
             .priority(priority)
             .table_id(prefix.mesh_table())
-            .action(RuleAction::ToTable);
-        let message = request.message_mut();
-        message.header.family =
-            if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
+            .action(RuleAction::ToTable)
+            .build();
+        message.header.family = address_family(family);
         // systemd-networkd deletes the rules of other protocols.
         message.attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
         message.attributes.extend_from_slice(selectors);
 
-        request.execute().await.map_err(Error::netlink("add a policy rule"))?;
+        kernel
+            .handle
+            .rule()
+            .add(message)
+            .execute()
+            .await
+            .map_err(Error::netlink("add a policy rule"))?;
         report.record_addition(format_args!("the policy rule {priority}"));
     }
 
@@ -122,9 +122,7 @@ async fn observe_rules(
     prefix: Prefix,
     family: Family,
 ) -> Result<(Vec<RuleMessage>, Vec<RuleMessage>), Error> {
-    let version = if family == Family::V4 { IpVersion::V4 } else { IpVersion::V6 };
-    let rules = kernel.handle.rule().get(version).execute();
-    let rules: Vec<_> = rules.try_collect().await.map_err(Error::netlink("list rules"))?;
+    let rules = kernel.dump_rules(family).await?;
 
     let own_table = RuleAttribute::Table(prefix.mesh_table());
     Ok(rules.into_iter().partition(|rule| rule.attributes.contains(&own_table)))
@@ -166,13 +164,13 @@ pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Resul
         let result = match interface {
             // The route has replaced that of an interface in the same subnet.
             Some((device, IpNet::V4(address))) if is_only_route && address.prefix_len() < 32 => {
-                let connected = RouteMessageBuilder::<Ipv4Addr>::new()
+                let connected = RouteMessageBuilder::<Ipv4Addr>::new_static()
                     .destination_prefix(address.network(), address.prefix_len())
                     .output_interface(*device)
                     .pref_source(address.addr())
                     .protocol(RouteProtocol::Kernel)
                     .scope(RouteScope::Link);
-                kernel.handle.route().add(connected.build()).replace().execute().await
+                kernel.handle.route().replace(connected.build()).execute().await
             }
             _ => {
                 let mut message = route.message();

@@ -1,13 +1,14 @@
 //! Routes by source address inside a container. The routing mesh preserves the client's address, so
 //! the destination of a reply does not lead back to the ingress network.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::Path;
 
 use netlink_packet_route::rule::RuleAction;
 use nix::libc;
-use rtnetlink::RouteMessageBuilder;
+use rtnetlink::{RouteMessageBuilder, RuleMessageBuilder};
 
+use crate::desired::Family;
 use crate::devices::kernel::{Kernel, ignore};
 use crate::devices::netns::Netns;
 use crate::error::Error;
@@ -23,29 +24,19 @@ pub fn ensure_reply_routes(namespace: &Path, routes: &[(IpAddr, IpAddr)]) -> Res
         Kernel::with_connection(async |kernel| {
             for &(source, gateway) in routes {
                 let failed = || Error::netlink(format!("route packets from {source}"));
-                let route = match gateway {
-                    IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new()
-                        .table_id(TABLE)
-                        .gateway(gateway)
-                        .build(),
-                    IpAddr::V6(gateway) => RouteMessageBuilder::<Ipv6Addr>::new()
-                        .table_id(TABLE)
-                        .gateway(gateway)
-                        .build(),
-                };
-                kernel.handle.route().add(route).replace().execute().await.map_err(failed())?;
+                let route = RouteMessageBuilder::<IpAddr>::new_static()
+                    .table_id(TABLE)
+                    .gateway(gateway)
+                    .build();
+                kernel.handle.route().replace(route).execute().await.map_err(failed())?;
 
-                let rule = kernel
-                    .handle
-                    .rule()
-                    .add()
+                let rule = RuleMessageBuilder::<IpAddr>::new()
                     .priority(TABLE)
                     .table_id(TABLE)
-                    .action(RuleAction::ToTable);
-                let added = match source {
-                    IpAddr::V4(source) => rule.v4().source_prefix(source, 32).execute().await,
-                    IpAddr::V6(source) => rule.v6().source_prefix(source, 128).execute().await,
-                };
+                    .action(RuleAction::ToTable)
+                    .source_prefix(source, Family::of(source).bits())
+                    .build();
+                let added = kernel.handle.rule().add(rule).execute().await;
                 ignore(added, libc::EEXIST).map_err(failed())?;
             }
             Ok(())

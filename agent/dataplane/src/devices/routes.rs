@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressMessage;
@@ -15,12 +14,12 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use nix::libc;
-use rtnetlink::{AddressMessageBuilder, IpVersion, RouteMessageBuilder};
+use rtnetlink::{AddressMessageBuilder, NeighbourMessageBuilder, RouteMessageBuilder};
 
 use crate::desired::Family;
 use crate::devices::entry_text::{DeviceContext, describe_entry};
 use crate::devices::fwmark_rules::MarkRule;
-use crate::devices::kernel::{Kernel, Link, ignore, local_address};
+use crate::devices::kernel::{Kernel, Link, address_family, dump, ignore, local_address};
 use crate::error::Error;
 use crate::names::{UPLINK, VXLAN, task_of};
 use crate::report::Report;
@@ -151,10 +150,7 @@ pub(crate) async fn observe_entries(
 ) -> Result<Entries, Error> {
     let mut entries = Entries::new();
     if let Some((loopback, uplink)) = devices.own {
-        let mut addresses = kernel.handle.address().get().execute();
-        while let Some(message) =
-            addresses.try_next().await.map_err(Error::netlink("list addresses"))?
-        {
+        for message in kernel.dump_addresses().await? {
             if let Some(key) = read_address(&message, loopback, uplink) {
                 entries.insert(key, Value::Present);
             }
@@ -163,17 +159,10 @@ pub(crate) async fn observe_entries(
 
     let mut neighbour_families = vec![AddressFamily::Bridge];
     for family in families {
-        let (neighbours, version) = match family {
-            Family::V4 => (AddressFamily::Inet, IpVersion::V4),
-            Family::V6 => (AddressFamily::Inet6, IpVersion::V6),
-        };
-        neighbour_families.push(neighbours);
+        neighbour_families.push(address_family(*family));
 
         if devices.own.is_some() {
-            let mut rules = kernel.handle.rule().get(version).execute();
-            while let Some(message) =
-                rules.try_next().await.map_err(Error::netlink("list rules"))?
-            {
+            for message in kernel.dump_rules(*family).await? {
                 if let Some(rule) = MarkRule::read(*family, &message) {
                     entries.insert(Key::Rule(rule), Value::Present);
                 }
@@ -191,10 +180,8 @@ pub(crate) async fn observe_entries(
     }
 
     for family in neighbour_families {
-        let mut found = kernel.handle.neighbours().get().set_address_family(family).execute();
-        while let Some(message) =
-            found.try_next().await.map_err(Error::netlink("list neighbours"))?
-        {
+        let request = || kernel.handle.neighbour().dump().match_family(family).execute();
+        for message in dump("list neighbours", request).await? {
             if message.header.ifindex == devices.vxlan {
                 entries.extend(read_neighbour(&message));
             }
@@ -206,18 +193,8 @@ pub(crate) async fn observe_entries(
 
 /// Lists the routes of all tables.
 async fn list_routes(kernel: &Kernel, family: Family) -> Result<Vec<RouteMessage>, Error> {
-    let everything = match family {
-        Family::V4 => RouteMessageBuilder::<Ipv4Addr>::new().table_id(0).build(),
-        Family::V6 => RouteMessageBuilder::<Ipv6Addr>::new().table_id(0).build(),
-    };
-    kernel
-        .handle
-        .route()
-        .get(everything)
-        .execute()
-        .try_collect()
-        .await
-        .map_err(Error::netlink("list routes"))
+    let family = address_family(family);
+    dump("list routes", || kernel.handle.route().dump().match_family(family).execute()).await
 }
 
 pub(crate) struct MainRoute {
@@ -298,8 +275,7 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(Key, Value)> {
 }
 
 fn read_route(family: Family, message: &RouteMessage) -> Option<(Key, Value)> {
-    let expected = if family == Family::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    if message.header.address_family != expected {
+    if message.header.address_family != address_family(family) {
         return None;
     }
 
@@ -357,22 +333,20 @@ async fn add(
             kernel.add_address(link, address, Family::of(address).bits()).await?
         }
         (Key::Neighbour(hop), Value::Mac(mac)) => {
-            let request = handle.neighbours().add(vxlan, hop).link_layer_address(&mac);
-            request.replace().execute().await.map_err(what)?;
+            let message = neighbour_message(vxlan, hop, &mac);
+            handle.neighbour().replace(message).execute().await.map_err(what)?;
         }
         (Key::Forwarding(mac), Value::Vtep(vtep, vni)) => {
-            let request = handle.neighbours().add_bridge(vxlan, &mac).flags(NeighbourFlags::Own);
-            let mut request = request.destination(vtep).replace();
-            request.message_mut().attributes.extend(vni.map(NeighbourAttribute::Vni));
-            request.execute().await.map_err(what)?;
+            let mut message = forwarding_entry(vxlan, mac).destination(vtep).build();
+            message.attributes.extend(vni.map(NeighbourAttribute::Vni));
+            handle.neighbour().replace(message).execute().await.map_err(what)?;
         }
         (Key::Rule(rule), _) => {
-            let mut request = handle.rule().add();
-            *request.message_mut() = rule.message();
-            ignore(request.execute().await, libc::EEXIST).map_err(what)?;
+            ignore(handle.rule().add(rule.message()).execute().await, libc::EEXIST)
+                .map_err(what)?;
         }
         (key @ Key::Route(..), value) => {
-            handle.route().add(route(key, value)).replace().execute().await.map_err(what)?;
+            handle.route().replace(route(key, value)).execute().await.map_err(what)?;
         }
         (Key::Neighbour(_) | Key::Forwarding(_), _) => {
             unreachable!("{key:?} cannot have the value {value:?}")
@@ -397,14 +371,9 @@ async fn remove(
         (Key::Router(link, address), _) => {
             handle.address().del(address_message(link, address)).execute().await
         }
-        (Key::Neighbour(hop), _) => {
-            let mut request = handle.neighbours().add(vxlan, hop);
-            handle.neighbours().del(request.message_mut().clone()).execute().await
-        }
+        (Key::Neighbour(hop), _) => handle.neighbour().del_neigh(vxlan, hop).execute().await,
         (Key::Forwarding(mac), _) => {
-            let mut request =
-                handle.neighbours().add_bridge(vxlan, &mac).flags(NeighbourFlags::Own);
-            handle.neighbours().del(request.message_mut().clone()).execute().await
+            handle.neighbour().del(forwarding_entry(vxlan, mac).build()).execute().await
         }
         (Key::Rule(rule), _) => handle.rule().del(rule.message()).execute().await,
         (key @ Key::Route(..), value) => {
@@ -420,43 +389,47 @@ async fn remove(
 }
 
 fn address_message(index: u32, address: IpAddr) -> AddressMessage {
-    match address {
-        IpAddr::V4(address) => {
-            AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build()
-        }
-        IpAddr::V6(address) => {
-            AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build()
-        }
-    }
+    let bits = Family::of(address).bits();
+    AddressMessageBuilder::<IpAddr>::new().ifindex(index).address(address, bits).build()
+}
+
+/// Builds the message for a permanent neighbour on the device with this index.
+pub(crate) fn neighbour_message(index: u32, address: IpAddr, mac: &[u8]) -> NeighbourMessage {
+    NeighbourMessageBuilder::new()
+        .ifindex(index)
+        .destination(address)
+        .link_layer_address(mac)
+        .build()
+}
+
+fn forwarding_entry(vxlan: u32, mac: [u8; 6]) -> NeighbourMessageBuilder {
+    NeighbourMessageBuilder::new()
+        .family(AddressFamily::Bridge)
+        .ifindex(vxlan)
+        .link_layer_address(&mac)
+        .flags(NeighbourFlags::Own)
 }
 
 /// Lets a delete request match a route of any type, protocol and scope.
 pub(crate) fn match_any(message: &mut RouteMessage) {
     message.header.kind = RouteType::Unspec;
     message.header.protocol = RouteProtocol::Unspec;
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
 }
 
 /// Builds the message for a route. Panics if `key` is not a route.
 pub(crate) fn route(key: Key, value: Value) -> RouteMessage {
     let Key::Route(table, destination, bits) = key else { unreachable!("{key:?} is not a route") };
-    let builder = RouteMessageBuilder::<IpAddr>::new().table_id(table);
-    let builder =
-        builder.destination_prefix(destination, bits).expect("the prefix length is valid");
+    let builder = RouteMessageBuilder::<IpAddr>::new_static()
+        .table_id(table)
+        .destination_prefix(destination, bits);
 
     match value {
         // IPv6 next hops are link-local and need no `onlink`.
-        Value::Via(hop @ IpAddr::V6(_), device) => builder
-            .gateway(hop)
-            .expect("the address families match")
-            .output_interface(device)
-            .build(),
-        Value::Via(hop, device) => builder
-            .gateway(hop)
-            .expect("the address families match")
-            .output_interface(device)
-            .onlink()
-            .build(),
+        Value::Via(hop @ IpAddr::V6(_), device) => {
+            builder.gateway(hop).output_interface(device).build()
+        }
+        Value::Via(hop, device) => builder.gateway(hop).output_interface(device).onlink().build(),
         Value::Link(device) => builder.output_interface(device).scope(RouteScope::Link).build(),
         _ => builder.kind(RouteType::Unreachable).build(),
     }

@@ -9,7 +9,7 @@ use nix::libc;
 
 use crate::devices::kernel::{Kernel, VethEnd, ensure_setting, has_ipv6, ignore};
 use crate::devices::netns::Netns;
-use crate::devices::routes::{Key, MAIN, Value, match_any, route};
+use crate::devices::routes::{Key, MAIN, Value, match_any, neighbour_message, route};
 use crate::error::Error;
 use crate::names::{ROUTER_MAC, task_link};
 use crate::report::Report;
@@ -143,14 +143,7 @@ pub(crate) fn create_link(
             .ok_or_else(|| Error::NoNetwork(near.name.into()))?;
         let to_task = route(Key::Route(MAIN, address.into(), 32), Value::Link(index));
         let what = format!("route {address}");
-        kernel
-            .handle
-            .route()
-            .add(to_task)
-            .replace()
-            .execute()
-            .await
-            .map_err(Error::netlink(what))?;
+        kernel.handle.route().replace(to_task).execute().await.map_err(Error::netlink(what))?;
 
         match ipv6 {
             Some((address, router)) => configure_ipv6(kernel, index, address, router, mac).await,
@@ -171,13 +164,11 @@ async fn configure_ipv6(
     kernel.set_ipv6(index, address).await?;
     kernel.add_address(index, router.into(), 128).await?;
 
-    let neighbour = kernel
+    let neighbour = neighbour_message(index, IpAddr::V6(address), &mac);
+    kernel
         .handle
-        .neighbours()
-        .add(index, IpAddr::V6(address))
-        .link_layer_address(&mac)
-        .replace();
-    neighbour
+        .neighbour()
+        .replace(neighbour)
         .execute()
         .await
         .map_err(Error::netlink(format!("add a neighbour entry for {address}")))?;
@@ -185,13 +176,14 @@ async fn configure_ipv6(
     let what = || format!("route {address}");
     let to_task = route(Key::Route(MAIN, address.into(), 128), Value::Link(index));
     // IPv6 would keep an old route to this address in addition to the new one.
-    let mut old =
-        rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(address, 128).build();
+    let mut old = rtnetlink::RouteMessageBuilder::<Ipv6Addr>::new_static()
+        .destination_prefix(address, 128)
+        .build();
     match_any(&mut old);
     ignore(kernel.handle.route().del(old).execute().await, libc::ESRCH)
         .map_err(Error::netlink(what()))?;
 
-    kernel.handle.route().add(to_task).replace().execute().await.map_err(Error::netlink(what()))
+    kernel.handle.route().replace(to_task).execute().await.map_err(Error::netlink(what()))
 }
 
 /// Enables proxy ARP, so that the network appears to the task as one segment. Disables the default
@@ -217,7 +209,7 @@ pub fn rename_container_link(namespace: &Path, mac: [u8; 6], name: &str) -> Resu
                 return Ok(());
             };
 
-            let message = rtnetlink::LinkUnspec::new_with_index(link.index).name(name).build();
+            let message = rtnetlink::LinkUnspec::new_with_ifindex(link.index).name(name).build();
             kernel
                 .handle
                 .link()

@@ -9,7 +9,8 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use ipnet::IpNet;
-use netlink_sys::{Socket, protocols::NETLINK_NETFILTER};
+use netlink_sys::Socket;
+use nix::libc::NETLINK_NETFILTER;
 
 use crate::desired::{Family, Mesh, Network, Protocol};
 use crate::error::Error;
@@ -231,7 +232,7 @@ fn list_flows(family: Family) -> Result<(Socket, Vec<Flow>), Error> {
 
 fn open_socket() -> Result<Socket, Error> {
     let failed = |source| Error::Conntrack { action: "open", source };
-    let mut socket = Socket::new(NETLINK_NETFILTER).map_err(failed)?;
+    let socket = Socket::new(NETLINK_NETFILTER).map_err(failed)?;
     socket.bind_auto().map_err(failed)?;
     Ok(socket)
 }

@@ -13,7 +13,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use futures_util::TryStreamExt as _;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 
 use crate::desired::{DesiredState, Family};
@@ -182,14 +181,7 @@ pub(crate) async fn observe_devices(
     kernel: &Kernel,
     vtep: Option<IpAddr>,
 ) -> Result<Vec<HostDevice>, Error> {
-    let links: Vec<LinkMessage> = kernel
-        .handle
-        .link()
-        .get()
-        .execute()
-        .try_collect()
-        .await
-        .map_err(Error::netlink("list devices"))?;
+    let links = kernel.dump_links().await?;
     let underlay = if let Some(vtep) = vtep { kernel.device_with(vtep).await? } else { None };
 
     let describe = |link: &LinkMessage| {

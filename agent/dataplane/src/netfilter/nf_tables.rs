@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_NETFILTER;
 
 use crate::desired::{Family, Protocol};
 use crate::netlink::{attributes, find_attribute, messages, octets};
@@ -451,7 +452,7 @@ impl Message {
 }
 
 pub(super) fn open() -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    let socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     Ok(socket)
 }

@@ -15,7 +15,6 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::path::Path;
 
-use futures_util::TryStreamExt as _;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 
 use crate::desired::Protocol;
@@ -189,17 +188,7 @@ impl TaskFilter {
 }
 
 fn observe_links(namespace: &Netns) -> Result<Vec<LinkMessage>, Error> {
-    let list = async |kernel: &Kernel| {
-        kernel
-            .handle
-            .link()
-            .get()
-            .execute()
-            .try_collect()
-            .await
-            .map_err(Error::netlink("list devices"))
-    };
-    namespace.enter(|| Kernel::with_connection(list))
+    namespace.enter(|| Kernel::with_connection(async |kernel| kernel.dump_links().await))
 }
 
 fn peer_of(link: &LinkMessage) -> Option<u32> {

@@ -14,7 +14,8 @@ use netlink_packet_wireguard::{
     WireguardCmd, WireguardDeviceFlags, WireguardMessage, WireguardPeer, WireguardPeerAttribute,
     WireguardPeerFlags,
 };
-use netlink_sys::{Socket, protocols::NETLINK_GENERIC};
+use netlink_sys::Socket;
+use nix::libc::NETLINK_GENERIC;
 use rtnetlink::LinkWireguard;
 
 use super::identity::TunnelIdentity;
@@ -65,7 +66,7 @@ impl KernelTunnel {
                 let message = LinkWireguard::new(TUNNEL).setns_by_fd(namespace.fd()).build();
                 match kernel.handle.link().add(message).execute().await {
                     Err(rtnetlink::Error::NetlinkError(error))
-                        if error.raw_code().abs() == nix::libc::EOPNOTSUPP =>
+                        if error.code.abs() == nix::libc::EOPNOTSUPP =>
                     {
                         Ok(false)
                     }
@@ -207,7 +208,7 @@ struct Wireguard {
 
 impl Wireguard {
     fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_GENERIC)?;
+        let socket = Socket::new(NETLINK_GENERIC)?;
         socket.bind_auto()?;
 
         let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().into());

@@ -171,7 +171,7 @@ impl TaskTable {
         now: Instant,
     ) -> Option<TaskLease> {
         let entries = self.entries.read();
-        let services: smallvec::SmallVec<[_; 2]> = entries.services_of(selector.backends).collect();
+        let services: smallvec::SmallVec<_, 2> = entries.services_of(selector.backends).collect();
         let count = services.iter().map(|(service, _)| service.in_service.len()).sum();
         let turn = &services.first()?.0.turn;
         let start = turn.fetch_add(1, Relaxed).checked_rem(count)?;

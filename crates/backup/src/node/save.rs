@@ -158,7 +158,7 @@ pub(super) fn save_stream(
     let catalog = send_stream(server, &cipher, index_parts, name, contents)?;
     let chunks = catalog.chunks.ok_or_else(|| refused(format!("could not pack {name}")))?;
 
-    let now = Some(jiff::Timestamp::now());
+    let now = Some(rustic_core::jiff::Timestamp::now());
     let metadata = Metadata {
         mode: Some(0o644),
         mtime: now,

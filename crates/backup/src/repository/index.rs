@@ -7,7 +7,7 @@ use super::{
 };
 use crate::error::{Result, damaged};
 use bytes::Bytes;
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::{Id, repofile::BlobType};
 use serde::{Deserialize, Serialize};
 use std::{

@@ -4,7 +4,7 @@
 //! keeps its listing.
 
 use crate::error::{Result, refused};
-use jiff::Timestamp;
+use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt as _, path::Path};
 use swarm_protocol::volumes::{Attributes, Entry, Kind};

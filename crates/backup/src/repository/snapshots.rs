@@ -5,7 +5,7 @@ use super::{
     nodes::TREE_ROOT,
 };
 use crate::error::{Result, damaged, refused};
-use jiff::tz::TimeZone;
+use rustic_core::jiff::tz::TimeZone;
 use rustic_core::{
     Id,
     repofile::{SnapshotFile, SnapshotSummary},
@@ -90,7 +90,7 @@ impl OpenRepository {
 
     /// Returns the snapshot with its ID.
     pub(crate) fn add_snapshot(&self, snapshot: Snapshot, tree: Id) -> Result<Snapshot> {
-        let time = jiff::Timestamp::from_nanosecond(snapshot.time.as_nanos().into())
+        let time = rustic_core::jiff::Timestamp::from_nanosecond(snapshot.time.as_nanos().into())
             .map_err(refused)?
             .to_zoned(TimeZone::UTC);
 

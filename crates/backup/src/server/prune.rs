@@ -14,7 +14,7 @@ use crate::{
         Pack, PackBuilder, TreeReader, TreeScan, damaged_pack,
     },
 };
-use jiff::{SignedDuration, Timestamp};
+use rustic_core::jiff::{SignedDuration, Timestamp};
 use rustic_core::{Id, repofile::ALL_BLOB_TYPES};
 use std::mem::take;
 

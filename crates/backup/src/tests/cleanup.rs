@@ -50,7 +50,7 @@ fn forget_interrupted(
     forget_snapshots(
         &fixture.open().with_store(Box::new(store)),
         &[snapshot.id],
-        jiff::Timestamp::now(),
+        rustic_core::jiff::Timestamp::now(),
     )
     .map(drop)
 }

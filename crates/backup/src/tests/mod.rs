@@ -17,7 +17,7 @@ use crate::{
     repository::{Folder, OpenRepository},
     server::forget_snapshots,
 };
-use jiff::SignedDuration;
+use rustic_core::jiff::SignedDuration;
 use std::{
     fmt::Debug,
     fs,
@@ -141,7 +141,7 @@ impl Fixture {
         forget_snapshots(
             &self.open(),
             &ids,
-            jiff::Timestamp::now() + SignedDuration::from_hours(24 * days_later),
+            rustic_core::jiff::Timestamp::now() + SignedDuration::from_hours(24 * days_later),
         )
         .unwrap();
     }

@@ -236,8 +236,7 @@ struct FillingLog(Arc<dyn Log>, AtomicUsize);
 
 impl Log for FillingLog {
     fn propose(&self, batch: Batch) -> LogFuture<'_, Result<Version, ProposeError>> {
-        match self.1.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-        {
+        match self.1.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => self.0.propose(batch),
             Err(_) => Box::pin(async { Err(ProposeError::DiskFull("no disk space".into())) }),
         }

@@ -27,7 +27,7 @@ use std::{
 use swarm_state::{Change, Node, Object, Service, State, Task};
 use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp};
 
-type SlotDrafts = SmallVec<[TaskDraft; 1]>;
+type SlotDrafts = SmallVec<TaskDraft, 1>;
 
 #[derive(Debug, Clone)]
 struct TaskDraft {

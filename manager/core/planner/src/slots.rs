@@ -64,7 +64,7 @@ impl Occupancy {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slot {
     /// Oldest first.
-    tasks: SmallVec<[Arc<Task>; 1]>,
+    tasks: SmallVec<Arc<Task>, 1>,
     taken: bool,
 }
 

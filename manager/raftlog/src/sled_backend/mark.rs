@@ -181,8 +181,8 @@ fn decode(slot: &[u8; SLOT_BYTES]) -> Option<(u64, Mark)> {
     let (fingerprint, rest) = rest.split_first_chunk()?;
 
     let mut versions = [0; META_COUNT];
-    for (version, bytes) in versions.iter_mut().zip(rest.chunks_exact(8)) {
-        *version = u64::from_be_bytes(bytes.try_into().ok()?);
+    for (version, bytes) in versions.iter_mut().zip(rest.as_chunks().0) {
+        *version = u64::from_be_bytes(*bytes);
     }
 
     let last = if *has_last == 1 { Some((u64::from_be_bytes(*index), *fingerprint)) } else { None };

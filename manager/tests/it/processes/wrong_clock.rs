@@ -58,8 +58,8 @@ async fn a_leader_whose_clock_is_set_wrong_is_replaced() {
         world.managers[former].try_request("GET", "/nodes", None);
         (0..3).find(|n| *n != former && world.managers[*n].is_leader())
     });
-    for n in 0..3 {
-        world.managers[n].write(&format!("after-{n}"), b"x");
+    for (n, manager) in world.managers.iter().enumerate() {
+        manager.write(&format!("after-{n}"), b"x");
     }
     world.managers[former].set_clock(0);
     until("its clock is right again", || {
@@ -74,8 +74,8 @@ async fn a_manager_that_boots_a_year_ahead_reports_its_clock() {
     world.managers[2].kill();
     world.managers[2].set_clock(YEAR);
     world.managers[2].start();
-    for n in 0..2 {
-        world.managers[n].write(&format!("without-{n}"), b"x");
+    for (n, manager) in world.managers[..2].iter().enumerate() {
+        manager.write(&format!("without-{n}"), b"x");
     }
     // By this manager's clock all certificates have expired, so it reaches no peer.
     let refusal = until("it says why it does not respond", || {

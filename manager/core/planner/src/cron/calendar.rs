@@ -14,7 +14,7 @@ use croner::{
     parser::{CronParser, FixedTimeRule, Year},
 };
 use jiff::{
-    SignedDuration, Zoned,
+    SignedDuration, ZonedDateTime,
     civil::DateTime,
     tz::{AmbiguousOffset, Offset, TimeZone},
 };
@@ -78,7 +78,7 @@ impl Calendar {
     pub(crate) fn recurs(&self) -> bool {
         let year = i16::try_from(YEAR_UPPER_LIMIT - CYCLE_YEARS).ok();
         let start = year.and_then(|year| {
-            DateTime::new(year, 1, 1, 0, 0, 0, 0).ok()?.to_zoned(self.zone.clone()).ok()
+            DateTime::new(year, 1, 1, 0, 0, 0, 0).ok()?.to_zoned_datetime(self.zone.clone()).ok()
         });
         start.is_some_and(|start| {
             self.cron.find_next_occurrence(&LocalTime::new(start), true).is_ok()
@@ -97,7 +97,7 @@ impl Calendar {
     fn to_local(&self, time: Timestamp) -> Option<LocalTime> {
         let second =
             jiff::Timestamp::from_second(time.as_nanos().div_euclid(1_000_000_000)).ok()?;
-        Some(LocalTime::new(second.to_zoned(self.zone.clone())))
+        Some(LocalTime::new(second.to_zoned_datetime(self.zone.clone())))
     }
 }
 
@@ -108,17 +108,17 @@ pub(crate) fn find_zone(timezone: &str) -> Option<TimeZone> {
 /// Connects croner to this workspace's version of jiff.
 #[derive(Clone)]
 struct LocalTime {
-    zoned: Zoned,
+    zoned: ZonedDateTime,
     /// All times of one search share the count.
     gap_steps_left: Rc<Cell<u32>>,
 }
 
 impl LocalTime {
-    fn new(zoned: Zoned) -> Self {
+    fn new(zoned: ZonedDateTime) -> Self {
         Self { zoned, gap_steps_left: Rc::new(Cell::new(GAP_STEPS_MAX)) }
     }
 
-    fn moved_to(&self, zoned: Zoned) -> Self {
+    fn moved_to(&self, zoned: ZonedDateTime) -> Self {
         Self { zoned, gap_steps_left: Rc::clone(&self.gap_steps_left) }
     }
 
@@ -157,7 +157,7 @@ impl CronDateTime for LocalTime {
         let with = |offset: Offset| {
             offset
                 .to_timestamp(time)
-                .map(|at| self.moved_to(at.to_zoned(zone.clone())))
+                .map(|at| self.moved_to(at.to_zoned_datetime(zone.clone())))
                 .or(Err(CronError::InvalidTime))
         };
 
@@ -211,7 +211,8 @@ mod tests {
     ) -> Vec<(Timestamp, bool)> {
         let cron: Cron = expression.parse().unwrap();
         let matches = |local: DateTime| {
-            cron.is_time_matching(&LocalTime::new(local.to_zoned(TimeZone::UTC).unwrap())).unwrap()
+            cron.is_time_matching(&LocalTime::new(local.to_zoned_datetime(TimeZone::UTC).unwrap()))
+                .unwrap()
         };
         let to_local = |time: Timestamp| {
             zone.to_datetime(jiff::Timestamp::from_nanosecond(time.as_nanos().into()).unwrap())

@@ -68,10 +68,10 @@ pub fn plan_rebalance(state: &State) -> RebalancePlan {
 }
 
 /// A node's values of the labels in the spread preferences.
-type Branch<'a> = SmallVec<[&'a str; 2]>;
+type Branch<'a> = SmallVec<&'a str, 2>;
 /// The tasks of a service in each enclosing branch and then on the node, and all tasks on the node.
 /// Lower is better.
-type NodeRank = (SmallVec<[u32; 3]>, u32);
+type NodeRank = (SmallVec<u32, 3>, u32);
 
 struct Replica {
     origin: NodeId,
