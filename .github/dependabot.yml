@@ -1,4 +1,4 @@
-# Proposes new commits for the pinned actions. It does not read the images of the jobs, which change with the version of Rust.
+# Proposes new commits for the pinned actions. It does not read the images of the jobs, nor their versions of Rust and Node.js.
 version: 2
 updates:
   - package-ecosystem: github-actions

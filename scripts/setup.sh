@@ -16,7 +16,7 @@ require_group() {
 		require cc:gcc /usr/include/stdio.h:libc6-dev /etc/ssl/certs/ca-certificates.crt:ca-certificates
 		;;
 	web)
-		require node:nodejs npm
+		check_node
 		;;
 	unit)
 		require git openssl script:bsdutils
@@ -110,6 +110,16 @@ check_rust() {
 		fail "Swarm needs Rust $needed or later, and $program is ${found:-missing}." \
 			"Install rustup (https://rustup.rs, or \`apt install rustup\` from Debian 13 on), and run \`rustup default stable\`."
 	done
+}
+
+# Debian's own Node.js is too old, so this script cannot install it.
+check_node() {
+	needed=$(sed -n 's/^ *"node": ">=\(.*\)"/\1/p' web/package.json)
+	found=$(node --version 2>/dev/null | tr -d v)
+	printf '%s\n' "$needed" "${found:-0}" | sort --check=quiet --version-sort ||
+		fail "the web UI needs Node.js $needed or later, and node is ${found:-missing}." \
+			"Install it from https://nodejs.org/en/download. \`make test\` and \`make unit\` work without it."
+	has npm || fail "the web UI needs npm, which comes with Node.js from https://nodejs.org/en/download."
 }
 
 can_become_root() {

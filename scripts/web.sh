@@ -4,10 +4,7 @@ set -eu
 cd "$(dirname "$0")/../web"
 task=${1:-build}
 
-command -v npm >/dev/null || {
-	echo "web: the UI needs Node 18 or later and npm; \`sh scripts/setup.sh web\` installs them" >&2
-	exit 1
-}
+sh ../scripts/setup.sh web
 if ! cmp -s package-lock.json node_modules/.installed; then
 	echo "web: downloading the packages of package-lock.json into web/node_modules"
 	npm ci --include dev --ignore-scripts --no-audit --no-fund --loglevel error

@@ -46,7 +46,5 @@ export default defineConfig({
     // The content security policy allows no `data:` URL.
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
-    // Svelte moves the annotations of esbuild to places where Rollup cannot read them.
-    rollupOptions: { onwarn: (warning, warn) => warning.code === "INVALID_ANNOTATION" || warn(warning) },
   },
 });

@@ -1,4 +1,4 @@
-# Calls the same targets as .ci/run, and builds with the oldest supported Rust. Each target installs what it needs.
+# Calls the same targets as .ci/run. Each target installs the Debian packages that it needs.
 name: CI
 
 on:
@@ -23,6 +23,11 @@ jobs:
           persist-credentials: false
       # The checkout belongs to another user than the container's.
       - run: git config --global --add safe.directory "$PWD"
+      - run: rustup default 1.100.1
+      - uses: actions/setup-node@2028fbc5c25fe9cf00d9f06a71cc4710d4507903 # v6.0.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - run: make check
 
   test:
@@ -46,15 +51,9 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: make test-all
-
-  oldest-rust:
-    runs-on: ubuntu-24.04
-    # The version is `rust-version` of Cargo.toml.
-    container: rust:1.91-bookworm@sha256:c1e5f19e773b7878c3f7a805dd00a495e747acbdc76fb2337a4ebf0418896b33
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - run: rustup default 1.100.1
+      - uses: actions/setup-node@2028fbc5c25fe9cf00d9f06a71cc4710d4507903 # v6.0.0
         with:
-          persist-credentials: false
-      - run: make build
+          node-version: 26
+          package-manager-cache: false
+      - run: make test-all

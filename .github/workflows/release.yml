@@ -24,6 +24,11 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup default 1.100.1
+      - uses: actions/setup-node@2028fbc5c25fe9cf00d9f06a71cc4710d4507903 # v6.0.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - run: make packages ARCH=${{ matrix.arch }} PROFILE=dist
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:

@@ -94,9 +94,9 @@
                 {#if field.isOptional && fields.length > 1}<small>optional</small>{/if}
               </div>
               {#if field.options}
-                <select id="field-{name}" bind:value={values[name]}
-                  >{#each field.options as option}<option value={option}>{option || "default"}</option>{/each}</select
-                >
+                <select id="field-{name}" bind:value={values[name]}>
+                  {#each field.options as option}<option value={option}>{option || "default"}</option>{/each}
+                </select>
               {:else if field.type === "lines"}
                 <textarea id="field-{name}" rows={fields.length > 3 ? 2 : 7} placeholder={field.placeholder} bind:value={values[name]}
                 ></textarea>

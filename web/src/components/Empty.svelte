@@ -9,9 +9,9 @@
 </script>
 
 <div>
-  <span class="symbol {isError ? 'bad' : 'idle'}"
-    >{#if isError}<TriangleAlert />{:else}<Inbox />{/if}</span
-  >
+  <span class="symbol {isError ? 'bad' : 'idle'}">
+    {#if isError}<TriangleAlert />{:else}<Inbox />{/if}
+  </span>
   <strong>{title}</strong>
   {#if text}<p class="muted"><Prose {text} /></p>{/if}
   {@render children?.()}

@@ -18,9 +18,9 @@
   <div class="row">
     <small class="nowrap">{integer(offset + 1)}–{integer(Math.min(total, offset + limit))} of {integer(total)}</small>
     <button class="icon" aria-label="Previous page" disabled={!offset} onclick={() => moveTo(offset - limit)}><ChevronLeft /></button>
-    <button class="icon" aria-label="Next page" disabled={offset + limit >= total} onclick={() => moveTo(offset + limit)}
-      ><ChevronRight /></button
-    >
+    <button class="icon" aria-label="Next page" disabled={offset + limit >= total} onclick={() => moveTo(offset + limit)}>
+      <ChevronRight />
+    </button>
   </div>
 {/if}
 

@@ -62,9 +62,9 @@
               {/each}
             </tr>
           </thead>
-          <tbody
-            >{#each page.Rows as item}{@render row(item)}{/each}</tbody
-          >
+          <tbody>
+            {#each page.Rows as item}{@render row(item)}{/each}
+          </tbody>
         </table>
       {:else if route.param("search")}
         <Empty title="No {noun} match “{route.param('search')}”" />

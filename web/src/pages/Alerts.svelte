@@ -26,10 +26,10 @@
                 {#each Channel.Stacks as stack}<a class="tag" href={pathTo("stacks", stack)}>{stack}</a>{/each}
                 {#if Failure}<Status state="failed" /><Time time={Failure.Since} />{/if}
               </div>
-              <small
-                >{capitalize(Channel.Kind)} at {Channel.Host}, {Channel.Kind === "heartbeat" ? "every" : "after"}
-                {Channel.After / 1e9} s</small
-              >
+              <small>
+                {capitalize(Channel.Kind)} at {Channel.Host}, {Channel.Kind === "heartbeat" ? "every" : "after"}
+                {Channel.After / 1e9} s
+              </small>
               {#if Failure}<p>{capitalize(Failure.Error)}</p>{/if}
             </li>
           {/each}

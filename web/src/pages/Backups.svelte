@@ -56,15 +56,16 @@
       <td><strong>{data.Name}</strong><small>{describeKind(data)}</small></td>
       <td><Status state={data.IsMissing ? "missing" : data.Condition} /><small><Prose text={data.Reason} /></small></td>
       <td class="nowrap" data-label="Last backup">
-        {#if newest}<Time time={newest.Time} /><small>{count(data.SnapshotCount, "snapshot")}</small>{:else}<span class="muted">Never</span
-          >{/if}
+        {#if newest}<Time time={newest.Time} /><small>{count(data.SnapshotCount, "snapshot")}</small>{:else}<span class="muted">
+            Never
+          </span>{/if}
       </td>
-      <td class="nowrap" data-label={newest && "Size"}
-        >{#if newest}{bytes(newest.Bytes)}<small>{bytes(newest.AddedBytes)} new</small>{/if}</td
-      >
-      <td data-label={data.VerifiedAt && "Verified"}
-        >{#if data.VerifiedAt}<Time time={data.VerifiedAt} />{/if}</td
-      >
+      <td class="nowrap" data-label={newest && "Size"}>
+        {#if newest}{bytes(newest.Bytes)}<small>{bytes(newest.AddedBytes)} new</small>{/if}
+      </td>
+      <td data-label={data.VerifiedAt && "Verified"}>
+        {#if data.VerifiedAt}<Time time={data.VerifiedAt} />{/if}
+      </td>
       {#if can("deploy")}
         <td class="actions">
           {#if data.Condition === "shrunk"}<button class="button" onclick={() => openAction(acceptLoss(data))}>Accept</button>{/if}

@@ -75,9 +75,9 @@
       </article>
     {/if}
     <div class="states row wrap">
-      {#each ["running", "outdated", "starting", "stopping", "failed"] as state}<small class="row"
-          ><i class="tile {state}"></i>{state}</small
-        >{/each}
+      {#each ["running", "outdated", "starting", "stopping", "failed"] as state}<small class="row">
+          <i class="tile {state}"></i>{state}
+        </small>{/each}
     </div>
   {/snippet}
 </Loaded>

@@ -12,9 +12,9 @@
   const columns = { Network: "name", Subnets: "", "Used by": "", Created: "-created", Actions: "" };
 </script>
 
-<Heading title="Networks"
-  >{#if can("deploy")}<button class="button primary" onclick={() => openAction(createNetwork())}>New network</button>{/if}</Heading
->
+<Heading title="Networks">
+  {#if can("deploy")}<button class="button primary" onclick={() => openAction(createNetwork())}>New network</button>{/if}
+</Heading>
 <Table {source} {columns} noun="networks" hint="A network connects services across hosts.">
   {#snippet row(network)}
     <tr>

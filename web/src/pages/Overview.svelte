@@ -77,8 +77,9 @@
                 <li class="row">
                   <span class="grow">
                     <a href={pathOf(event.Object)}><strong>{event.Object.Name || event.Object.ID}</strong></a>
-                    <span class="muted">{event.Detail || `${event.Object.Kind} ${event.Action.replace(/e$/, "ed").replace("_", " ")}`}</span
-                    >
+                    <span class="muted">
+                      {event.Detail || `${event.Object.Kind} ${event.Action.replace(/e$/, "ed").replace("_", " ")}`}
+                    </span>
                   </span>
                   <Time time={event.Time} />
                 </li>

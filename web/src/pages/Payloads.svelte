@@ -22,9 +22,9 @@
   }
 </script>
 
-<Heading title="{capitalize(kind)}s"
-  >{#if can("deploy")}<button class="button primary" onclick={() => openAction(createPayload(kind))}>New {kind}</button>{/if}</Heading
->
+<Heading title="{capitalize(kind)}s">
+  {#if can("deploy")}<button class="button primary" onclick={() => openAction(createPayload(kind))}>New {kind}</button>{/if}
+</Heading>
 <Table {source} {columns} noun="{kind}s" hint="A {kind} is a file that the managers store and that services mount.">
   {#snippet row(payload)}
     <tr>

@@ -26,9 +26,9 @@
   {/each}
 {/snippet}
 
-<Heading title="Routes and certificates"
-  >{#if root}<button class="button" onclick={() => download("swarm-route-ca.pem", [root])}>Download the cluster CA</button>{/if}</Heading
->
+<Heading title="Routes and certificates">
+  {#if root}<button class="button" onclick={() => download("swarm-route-ca.pem", [root])}>Download the cluster CA</button>{/if}
+</Heading>
 <Table {source} {columns} {hint} noun="routes">
   {#snippet row(route)}
     <tr>
@@ -37,9 +37,9 @@
         {@render problems(route.Problems)}
       </td>
       <td class="nowrap">
-        {#if route.Service === "(web-ui)"}<span class="muted">This web UI</span>{:else}<a href={pathTo("services", route.Service)}
-            >{route.Service}</a
-          >{/if}
+        {#if route.Service === "(web-ui)"}<span class="muted">This web UI</span>{:else}<a href={pathTo("services", route.Service)}>
+            {route.Service}
+          </a>{/if}
       </td>
       <td data-label="Healthy tasks" class={route.HealthyTasks ? "" : "bad toned"}>{route.HealthyTasks}/{route.DesiredTasks}</td>
       <td>

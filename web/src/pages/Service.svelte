@@ -47,17 +47,20 @@
 >
   {#snippet status()}{#if service}<Status state={service.Health} />{/if}{/snippet}
   {#if service && can("scale") && !service.Schedule}
-    {#if service.Mode === "replicated" && service.Controller !== "sidecar"}<button class="button" onclick={() => openAction(scale(service))}
-        >Scale</button
-      >{/if}
+    {#if service.Mode === "replicated" && service.Controller !== "sidecar"}<button
+        class="button"
+        onclick={() => openAction(scale(service))}
+      >
+        Scale
+      </button>{/if}
     <button class="button" onclick={() => openAction(restart(service))}>Restart</button>
   {/if}
   {#if service && can("deploy")}
     <button class="button" onclick={() => openAction(changeImage(service))}>Image</button>
     <button class="button" onclick={() => openAction(changeEnvironment(service))}>Environment</button>
-    {#if service.HasPreviousSpec && !service.Canary}<button class="button" onclick={() => openAction(rollBack(service.ID))}
-        >Roll back</button
-      >{/if}
+    {#if service.HasPreviousSpec && !service.Canary}<button class="button" onclick={() => openAction(rollBack(service.ID))}>
+        Roll back
+      </button>{/if}
     <button class="button bad" onclick={() => openAction(removeService(service))}>Remove</button>
   {/if}
 </Heading>
@@ -108,9 +111,9 @@
                 {/if}
                 <small>on {Node}, {Sticky ? "sticky" : "not sticky"}</small>
               {/each}
-              {#if service.Volumes.Total > service.Volumes.Rows.length}<small
-                  >and {service.Volumes.Total - service.Volumes.Rows.length} more</small
-                >{/if}
+              {#if service.Volumes.Total > service.Volumes.Rows.length}<small>
+                  and {service.Volumes.Total - service.Volumes.Rows.length} more
+                </small>{/if}
             </dd>
           </div>
         {/if}

@@ -6,7 +6,7 @@
   import ServiceTable from "../panels/ServiceTable.svelte";
 </script>
 
-<Heading title="Services"
-  >{#if can("deploy")}<button class="button primary" onclick={() => openAction(createService())}>New service</button>{/if}</Heading
->
+<Heading title="Services">
+  {#if can("deploy")}<button class="button primary" onclick={() => openAction(createService())}>New service</button>{/if}
+</Heading>
 <ServiceTable />

@@ -39,9 +39,9 @@
   <Loaded {source}>
     {#snippet children(task)}
       {#if route.tab === "terminal" && task.CanExec}
-        <Lazy module={import("../panels/Terminal.svelte")}
-          >{#snippet children(Terminal)}<Terminal container={task.ContainerID} />{/snippet}</Lazy
-        >
+        <Lazy module={import("../panels/Terminal.svelte")}>
+          {#snippet children(Terminal)}<Terminal container={task.ContainerID} />{/snippet}
+        </Lazy>
       {:else if route.tab === "terminal"}
         <div class="card">
           <Empty

@@ -18,25 +18,25 @@
   }
 </script>
 
-<Heading title="Users"
-  >{#if can("users")}<button class="button primary" onclick={() => openAction(createUser())}>New user</button>{/if}</Heading
->
+<Heading title="Users">
+  {#if can("users")}<button class="button primary" onclick={() => openAction(createUser())}>New user</button>{/if}
+</Heading>
 <Table {source} {columns} noun="users" hint="A user reaches the cluster with a role, from a browser or with the docker CLI.">
   {#snippet row(user)}
     <tr>
-      <td
-        ><strong>{user.Name}</strong>{#if user.SSO}<small>{user.SSO.IsJob ? "CI job" : "Single sign-on"}</small>{/if}</td
-      >
+      <td>
+        <strong>{user.Name}</strong>{#if user.SSO}<small>{user.SSO.IsJob ? "CI job" : "Single sign-on"}</small>{/if}
+      </td>
       <RightsCells rights={user.Rights} />
-      <td
-        >{#each user.SSO ? longestLasting(user.Credentials) : user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
+      <td>
+        {#each user.SSO ? longestLasting(user.Credentials) : user.Credentials as { Kind, ExpiresAt, Origin, Suspended }}<p>
             {user.SSO ? "Login" : capitalize(Kind)} <span class="muted">expires</span>
             <Time time={ExpiresAt} />
             {#if Suspended}<strong>Suspended</strong>{/if}
             {#if Origin?.Issuers.length}<small>within the rights of {Origin.Issuers.map(({ Name }) => Name).join(", ")}</small>{/if}
             {#if !Origin?.Complete}<small>unknown issuer</small>{/if}
-          </p>{/each}</td
-      >
+          </p>{/each}
+      </td>
       <td class="actions">
         {#if can("cluster") && user.Credentials.some(({ Suspended }) => Suspended)}
           <button class="button" onclick={() => openAction(resumeUser(user))}>Resume</button>

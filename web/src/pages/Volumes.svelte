@@ -47,16 +47,16 @@
 <Table {source} {columns} noun="volumes" hint="A node creates a volume when a task first mounts it.">
   {#snippet row(volume)}
     <tr>
-      <td
-        ><strong>{volume.Name}</strong>
-        {#if volume.State && volume.State !== "current"}<Status state={volume.State} />{/if}</td
-      >
+      <td>
+        <strong>{volume.Name}</strong>
+        {#if volume.State && volume.State !== "current"}<Status state={volume.State} />{/if}
+      </td>
       <td data-label="Node"><a href={pathOf(volume.Node)}>{volume.Node.Name}</a></td>
       <td>{volume.Driver}</td>
       {#if sizes}<td class="nowrap" data-label="Size">{sizes.get(volume.Node.ID + volume.Name) || "Unknown"}</td>{/if}
-      <td
-        >{#if !isPath(volume.Name)}<UsedBy services={volume.UsedBy} />{/if}</td
-      >
+      <td>
+        {#if !isPath(volume.Name)}<UsedBy services={volume.UsedBy} />{/if}
+      </td>
       {#if isAdmin}
         <td class="actions">
           {#if !isPath(volume.Name) && (volume.State === "current" || volume.State === "left behind")}

@@ -21,8 +21,9 @@
       class={decorations}
       style:color={fg && `oklch(from rgb(${fg}) max(l, 0.78) min(c, 0.15) h)`}
       style:background={bg && `oklch(from rgb(${bg}) min(l, 0.36) min(c, 0.1) h)`}
-      >{#each parts as part, index}{#if index % 2}<mark>{part}</mark>{:else}{part}{/if}{/each}</span
-    >{/each}{/if}
+    >
+      {#each parts as part, index}{#if index % 2}<mark>{part}</mark>{:else}{part}{/if}{/each}
+    </span>{/each}{/if}
 
 <style>
   .bold {

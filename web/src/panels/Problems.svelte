@@ -46,8 +46,9 @@
           </div>
           <div class="row wrap">
             {#if TaskID && can("logs")}<a class="button" href={pathTo("tasks", TaskID, "logs")}>Show log</a>{/if}
-            {#if object && SuggestsRollback && can("deploy")}<button class="button" onclick={() => rollBack(object.ID)}>Roll back</button
-              >{/if}
+            {#if object && SuggestsRollback && can("deploy")}<button class="button" onclick={() => rollBack(object.ID)}>
+                Roll back
+              </button>{/if}
             {#if object && pathOf(object) !== route.url.pathname}<a class="button" href={pathOf(object)}>Open {object.Kind}</a>{/if}
           </div>
         </li>

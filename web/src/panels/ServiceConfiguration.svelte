@@ -43,9 +43,9 @@
         {#if service.Mode.endsWith("job")}
           <button class="button" onclick={() => openAction(changeSchedule(service))}>Schedule</button>
         {:else}
-          {#if service.Mode === "replicated"}<button class="button" onclick={() => openAction(changeAutoscaling(service))}
-              >Autoscaling</button
-            >{/if}
+          {#if service.Mode === "replicated"}<button class="button" onclick={() => openAction(changeAutoscaling(service))}>
+              Autoscaling
+            </button>{/if}
           <button class="button" onclick={() => openAction(changePlacement(service))}>Placement</button>
         {/if}
       {/if}

@@ -24,9 +24,9 @@
     <a href={pathTo("tasks", task.ID)}><strong>{task.Name}</strong></a>
     {#if task.IsPrimary}<span class="tag busy toned">primary</span>{/if}
     {#if earlier}
-      <button class="tag" aria-expanded={expand === task.Name} onclick={() => setParams({ expand: expand === task.Name ? "" : task.Name })}
-        >{earlier} earlier</button
-      >
+      <button class="tag" aria-expanded={expand === task.Name} onclick={() => setParams({ expand: expand === task.Name ? "" : task.Name })}>
+        {earlier} earlier
+      </button>
     {/if}
     {#if task.Restarts}<span class="tag">{count(task.Restarts, "restart")}</span>{/if}
     <small>{task.Image} · {task.ID.slice(0, 7)}</small>
@@ -36,15 +36,15 @@
     {#if task.Reason}<small><Prose text={task.Reason} /></small>{/if}
     {#if task.RestartReason}<small>{task.RestartReason}</small>{/if}
   </td>
-  <td class="nowrap"
-    >{#if task.Node}<a href={pathOf(task.Node)}>{task.Node.Name}</a>{/if}</td
-  >
+  <td class="nowrap">
+    {#if task.Node}<a href={pathOf(task.Node)}>{task.Node.Name}</a>{/if}
+  </td>
   <UsageCells usage={task.Usage} />
   <td class="actions">
     {#if can("exec") && ["running", "unhealthy"].includes(task.Phase)}
-      <a class="icon" href={pathTo("tasks", task.ID, "terminal")} aria-label="Terminal in {task.Name}" title="Terminal"
-        ><SquareTerminal /></a
-      >
+      <a class="icon" href={pathTo("tasks", task.ID, "terminal")} aria-label="Terminal in {task.Name}" title="Terminal">
+        <SquareTerminal />
+      </a>
     {/if}
     {#if can("logs") && task.HasContainer}
       <a class="icon" href={pathTo("tasks", task.ID, "logs")} aria-label="Log of {task.Name}" title="Log"><ScrollText /></a>

@@ -120,9 +120,9 @@
         readonly={status !== "closed"}
         bind:value={program}
       />
-      <button class={["button", { primary: status === "closed" }]} disabled={status === "connecting"}
-        >{status === "connected" ? "Disconnect" : "Connect"}</button
-      >
+      <button class={["button", { primary: status === "closed" }]} disabled={status === "connecting"}>
+        {status === "connected" ? "Disconnect" : "Connect"}
+      </button>
     </form>
     {#if status !== "closed"}<Status state={status} />{/if}
     <small role="status"><Prose text={note} /></small>

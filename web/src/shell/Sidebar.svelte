@@ -50,11 +50,9 @@
   <div class="user row">
     <div class="grow">
       <strong>{session.User}</strong>
-      <small
-        >{session.Rights.Cluster
-          ? `cluster ${session.Rights.Role}`
-          : `${session.Rights.Role} of ${session.Rights.Stacks.join(", ")}`}</small
-      >
+      <small>
+        {session.Rights.Cluster ? `cluster ${session.Rights.Role}` : `${session.Rights.Role} of ${session.Rights.Stacks.join(", ")}`}
+      </small>
     </div>
     <button class="icon" aria-label="Switch theme" title="Switch theme" onclick={toggleTheme}><SunMoon /></button>
     <button class="icon" aria-label="Log out" title="Log out" onclick={() => logOut().catch(notifyError)}><LogOut /></button>

@@ -56,9 +56,9 @@
                 <td><Time time={revision.CreatedAt} /></td>
                 <td class="actions">
                   {#if index < Rows.length - 1}
-                    <button class="button" aria-pressed={to === revision.Number} onclick={() => showChanges(revision.Number)}
-                      >Changes</button
-                    >
+                    <button class="button" aria-pressed={to === revision.Number} onclick={() => showChanges(revision.Number)}>
+                      Changes
+                    </button>
                   {/if}
                   {#if index && can("deploy")}
                     <button class="button" onclick={() => restore(revision.Number)}>Roll back to {revision.Number}</button>

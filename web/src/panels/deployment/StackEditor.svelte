@@ -91,9 +91,9 @@
       <label class="field">
         <strong>Name</strong>
         {#if ownStacks}
-          <select bind:value={draft.name}
-            >{#each ownStacks as stack}<option>{stack}</option>{/each}</select
-          >
+          <select bind:value={draft.name}>
+            {#each ownStacks as stack}<option>{stack}</option>{/each}
+          </select>
         {:else}
           <input autocomplete="off" bind:value={draft.name} />
         {/if}

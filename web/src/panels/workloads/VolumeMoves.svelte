@@ -36,11 +36,11 @@
       <tbody>
         {#each moves as move}
           <tr>
-            <td
-              ><strong>{move.Volumes.join(", ")}</strong><small
-                >{#if move.Restore}Backup of <Time time={move.Restore.TakenAt} />{:else}{move.Source}{/if} → {move.Target}</small
-              ></td
-            >
+            <td>
+              <strong>{move.Volumes.join(", ")}</strong><small>
+                {#if move.Restore}Backup of <Time time={move.Restore.TakenAt} />{:else}{move.Source}{/if} → {move.Target}
+              </small>
+            </td>
             <td>
               {#if STEPS[move.Phase]}
                 {(move.Restore ? RESTORE_STEPS : STEPS)[move.Phase]} · {bytes(move.CopiedBytes)}
@@ -52,9 +52,9 @@
             </td>
             <td><Time time={move.StartedAt} /></td>
             <td class="actions">
-              {#if STEPS[move.Phase] && !move.Error && can("deploy")}<button class="button" onclick={() => openAction(cancelMove(move))}
-                  >Stop</button
-                >{/if}
+              {#if STEPS[move.Phase] && !move.Error && can("deploy")}<button class="button" onclick={() => openAction(cancelMove(move))}>
+                  Stop
+                </button>{/if}
             </td>
           </tr>
         {/each}
