@@ -20,11 +20,12 @@ fail() {
 	exit 1
 }
 
-# Before it starts, Cargo creates a directory for each unit of the build. The name has a hash of the features and the options.
+# Before it starts, Cargo creates a directory PACKAGE/HASH for each unit of the build. The hash covers the features and the options.
 list_units() {
 	rm -rf "$target/debug"
 	"$@" >"$scratch/output" 2>&1 || true
-	ls "$target/debug/.fingerprint" >"$scratch/units" || fail "$(cat "$scratch/output")"
+	find "$target/debug/build" -mindepth 2 -maxdepth 2 -printf '%P\n' | tr / - | sort >"$scratch/units"
+	[ -s "$scratch/units" ] || fail "$(cat "$scratch/output")"
 }
 
 # usage: expect_part BUILD_COMMAND... Only the command line has a second variant, the one without age.

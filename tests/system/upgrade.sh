@@ -57,8 +57,7 @@ patch_next_release() {
 # The other build has its own target directory, with copies of the compiled dependencies. The POSIX format keeps exact timestamps.
 build_other() {
 	mkdir "$scratch/target"
-	(cd "$target" && tar -cf - --format=posix --exclude='libswarm*' --exclude='swarm*' debug/.fingerprint debug/build debug/deps/lib* \
-		debug/deps/*.d) | tar -xf - -C "$scratch/target"
+	(cd "$target" && tar -cf - --format=posix --exclude='debug/build/swarm*' debug/build) | tar -xf - -C "$scratch/target"
 	# The commit may have no tests/features, so the whole workspace and one small test select the features.
 	(cd "$scratch" && CARGO_INCREMENTAL=0 cargo build --profile test --workspace --target-dir target --test stack --bin xtask --bin 'swarm*')
 	rm -rf "$target/upgrade"
