@@ -1,5 +1,5 @@
 #!/bin/sh
-# With `lto = "off"` and no debug info, Cargo 1.95 compiles a build dependency again when another target of the same workspace is selected.
+# With `lto = "off"` and no debug info, Cargo 1.100 compiles a build dependency again when another target of the same workspace is selected.
 #
 # Observed: `a` needs itoa for its build script, and `b` at run time. Both builds select the whole workspace, so the features are equal.
 # After `--bin a`, `--bins` still compiles itoa and `a` again. With the default `lto = false` it compiles only `b`.
@@ -8,7 +8,7 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 cd "$dir"
 unset CARGO_TARGET_DIR
-cargo --version | grep '^cargo 1\.95\.'
+cargo --version | grep '^cargo 1\.100\.'
 
 printf '[workspace]\nresolver = "3"\nmembers = ["a", "b"]\n[profile.dev]\ndebug = false\nlto = "off"\n' >Cargo.toml
 for package in a:build-dependencies b:dependencies; do
