@@ -38,10 +38,13 @@ install_tool() {
 
 # Zig links against any version of glibc. Unlike a static musl build, this keeps the host's name resolution and glibc's allocator.
 install_zig() {
-	if [ ! -x "$tools/bin/cargo-zigbuild" ]; then
+	versions="ziglang==0.17.1 cargo-zigbuild==0.25.1"
+	if ! grep -qsxF "$versions" "$tools/zig-versions"; then
 		echo "packages: installing Zig into $tools"
 		/usr/bin/python3 -m venv "$tools"
-		"$tools/bin/pip" install --quiet ziglang==0.14.1 cargo-zigbuild==0.20.1
+		# shellcheck disable=SC2086 # One argument for each package.
+		"$tools/bin/pip" install --quiet $versions
+		echo "$versions" >"$tools/zig-versions"
 	fi
 }
 
