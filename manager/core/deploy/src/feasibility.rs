@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
     accounting::{resolve_partners, resolve_rivals},
     commands::remove_service,
-    scheduler::{LastingObstacle, count_unmatched_tasks, preview_placement},
+    scheduler::{LastingObstacle, is_global_without_node, preview_placement},
 };
 use swarm_state::{Service, State};
 use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
@@ -25,8 +25,8 @@ pub enum Infeasibility {
     #[error("service {job}: the job could never run: {reason}")]
     JobWithoutNode { job: String, reason: String },
     #[error(
-        "service {service}: no node satisfies the new placement, so all tasks would stop; correct \
-         the constraints, or stop the tasks first with `swarm service update --detach \
+        "service {service}: no node satisfies the new placement, so it would run nowhere; correct \
+         the constraints, or pause it first with `swarm service update --detach \
          --constraint-add node.id==none {service}`"
     )]
     GlobalWithoutNode { service: String },
@@ -120,9 +120,9 @@ impl PlannedStack<'_> {
     fn find_global_without_node(&self, service: &Service) -> Option<Infeasibility> {
         let old = self.before.service(service.id)?;
 
-        // The tasks of a service that has just been paused stop without this deployment.
-        let is_stopping = count_unmatched_tasks(self.before, old) > 0;
-        if is_stopping || count_unmatched_tasks(self.after, service) == 0 {
+        // The tasks do not matter: those of a node that is down or drained would never return.
+        let was_paused = is_global_without_node(self.before, old);
+        if was_paused || !is_global_without_node(self.after, service) {
             return None;
         }
 

@@ -324,6 +324,21 @@ async fn a_placement_that_stops_all_tasks_of_a_global_service_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_global_service_without_a_task_must_not_lose_its_last_node_either() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let file =
+        "services: {proxy: {image: x, deploy: {mode: global, placement: {constraints: [RULE]}}}}";
+    // No planner runs, so the service has no task, as when its only node is down.
+    let first = file.replace("RULE", "node.role==manager");
+    allowed(admin.post(DEPLOY, &request_of(&admin, &first).await).await);
+
+    let typo = file.replace("RULE", "node.labels.typo==yes");
+
+    expect_refusal(&admin, &typo, "shop_proxy: no node satisfies the new placement").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_service_whose_partner_comes_later_or_never_is_refused() {
     const LATE: &str = "shop_a: it must run with shop_b (swarm.placement.with), which is deployed";
     let (world, deployer) = shop().await;

@@ -20,7 +20,7 @@ pub(crate) mod volumes;
 pub use drain_preview::{DrainOutcome, preview_drain, preview_reboot};
 pub use filters::runs_on;
 pub use placement_preview::{
-    LastingObstacle, PlacementForecast, count_unmatched_tasks, preview_placement,
+    LastingObstacle, PlacementForecast, is_global_without_node, preview_placement,
 };
 pub use standalone::{PlaceContainerError, matching_nodes, place_container};
 

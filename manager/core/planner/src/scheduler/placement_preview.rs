@@ -142,29 +142,29 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
     PlacementForecast { unplaceable: preview.unplaceable, ..forecast }
 }
 
-/// Counts the live tasks of a global service whose constraints no node satisfies. They all stop.
+/// Whether the service is global, and no node in any state satisfies its constraints.
 ///
 /// Such a constraint is the usual way to pause a global service. But a typing error has the same
 /// effect, and leaves no pending task that could show it.
 #[must_use]
-pub fn count_unmatched_tasks(state: &State, service: &Service) -> usize {
+pub fn is_global_without_node(state: &State, service: &Service) -> bool {
     let spec = &service.current.spec;
     let (Some(_), Some(placement)) = (&spec.mode.global, &spec.task_template.placement) else {
-        return 0;
+        return false;
     };
 
     let has_node = parse_constraints(&placement.constraints).is_ok_and(|constraints| {
         state.nodes().any(|node| constraints.iter().all(|constraint| constraint.matches(node)))
     });
-    if has_node {
-        return 0;
-    }
-
-    state.tasks_of_service(service.id).filter(|task| is_live(task)).count()
+    !has_node
 }
 
 fn warn_of_no_node(state: &State, service: &Service) -> Option<String> {
-    let count = count_unmatched_tasks(state, service);
+    if !is_global_without_node(state, service) {
+        return None;
+    }
+
+    let count = state.tasks_of_service(service.id).filter(|task| is_live(task)).count();
     if count == 0 {
         return None;
     }
