@@ -6,10 +6,10 @@
 
 use std::fmt;
 
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use crate::desired::Family;
+use crate::devices::kernel::address_family;
 use crate::devices::routes::MAIN;
 
 /// A node's mark and routing table number are this base plus its index.
@@ -82,10 +82,7 @@ impl MarkRule {
 
     pub(crate) fn message(self) -> RuleMessage {
         let mut message = RuleMessage::default();
-        message.header.family = match self.family {
-            Family::V4 => AddressFamily::Inet,
-            Family::V6 => AddressFamily::Inet6,
-        };
+        message.header.family = address_family(self.family);
 
         let (action, to) = match self.target {
             Target::Table(table) => (RuleAction::ToTable, RuleAttribute::Table(table)),
