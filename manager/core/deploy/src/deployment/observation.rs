@@ -60,7 +60,8 @@ pub(super) struct Observation<'a> {
     pub(super) progressed_at: Timestamp,
     /// The service has `swarm.primary`, and its name leads to none of its running tasks.
     pub(super) lacks_primary: bool,
-    /// The service is global and runs nowhere, because each node that matches it is unavailable.
+    /// The service is global, and its current spec runs nowhere, because no node that matches it
+    /// accepts a new task.
     pub(super) lacks_node: bool,
 }
 
