@@ -30,6 +30,7 @@ async fn plan(client: &Client, text: &str) -> StackPlan {
 pub(super) async fn settle(world: &World) {
     let leader_since =
         world.store.state().tasks().map(|task| task.status.timestamp).fold(crate::now(), Ord::max);
+
     for round in 0..100 {
         let now = leader_since.after(Duration::from_secs(5 * round));
         let state = world.store.state();
@@ -38,6 +39,7 @@ pub(super) async fn settle(world: &World) {
         if let Some(batch) = batch {
             world.store.propose(batch).await.unwrap();
         }
+
         let state = world.store.state();
         let report = |task: &Arc<swarm_state::Task>| {
             let mut task = Arc::clone(task);
@@ -58,6 +60,7 @@ pub(super) async fn settle(world: &World) {
                 Change::update(Object::Task(task))
             })
         };
+
         let volumes = swarm_planner::volumes::record_search(
             &state,
             &swarm_planner::volumes::volumes_to_search(&state),
@@ -65,9 +68,11 @@ pub(super) async fn settle(world: &World) {
         );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();
         world.store.propose(Batch { by: Actor::Agent, guards: Vec::new(), changes }).await.unwrap();
+
         advance_stack(&world.context.committer, "shop", LeaderTime { now, leader_since })
             .await
             .unwrap();
+
         if world
             .store
             .state()
@@ -78,6 +83,7 @@ pub(super) async fn settle(world: &World) {
             return;
         }
     }
+
     panic!(
         "the deployment has not succeeded: {}",
         world.get("/swarm/stacks/shop/deployment").await.1

@@ -26,6 +26,7 @@ fn a_failure_is_prompt_and_the_same_file_tries_again() {
         ("web=1 x3", "web=bad x3 reverts", "update rolled back"),
     ] {
         let mut world = World::deployed(old);
+
         assert!(
             world.deploy(new).starts_with(&format!("failed service web: {reason}")),
             "{new}: {}",
@@ -35,12 +36,14 @@ fn a_failure_is_prompt_and_the_same_file_tries_again() {
             world.seconds < 30 && world.deployment().services[0].failed_task.is_some(),
             "{new}"
         );
+
         world.run_for(20);
         assert!(
             world.deploy(new).starts_with("failed service web") && world.seconds < 30,
             "{new}: {}",
             world.finish()
         );
+
         world.run_for(20);
         world.is_cured = true;
         assert_eq!(
