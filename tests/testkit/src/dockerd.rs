@@ -2,6 +2,8 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Child;
@@ -13,6 +15,7 @@ use nix::sys::signal::Signal;
 use crate::daemon::{find_in_host, spawn_daemon, tail};
 use crate::host::Host;
 use crate::http::Request;
+use crate::other_engine::{Firewall, OtherEngine};
 use crate::process::{self, Process};
 use crate::wait;
 
@@ -31,6 +34,31 @@ impl Dockerd {
     /// Starts dockerd on a host and waits until it responds. `binaries` is a directory with the
     /// binaries of another engine version.
     pub(crate) fn start(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
+        let Some(other) = OtherEngine::from_environment()? else {
+            return Self::spawn(host, binaries, extra_args);
+        };
+
+        let binaries = binaries.unwrap_or(&other.dir);
+        let has_lost_data = discard_data_of_another_engine(host, binaries)?;
+
+        let mut flags = Vec::new();
+        if binaries == other.dir {
+            flags = other.flags();
+            // With this backend dockerd refuses to start until the operator turns forwarding on.
+            if other.firewall == Firewall::Nftables {
+                host.sh("echo 1 >/proc/sys/net/ipv4/ip_forward")?.ok()?;
+            }
+        }
+        flags.extend(extra_args);
+        let dockerd = Self::spawn(host, Some(binaries), &flags)?;
+
+        if has_lost_data {
+            host.load_test_images()?;
+        }
+        Ok(dockerd)
+    }
+
+    fn spawn(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
         let config = host.docker_config();
         if !config.exists() {
@@ -96,6 +124,26 @@ impl Dockerd {
     pub(crate) fn reap(mut self) {
         drop(self.child.wait());
     }
+}
+
+/// Empties the data directory if another dockerd has written it, and returns whether it did. A check
+/// that asks for Docker 20.10 would otherwise give it the files of a later containerd.
+fn discard_data_of_another_engine(host: &Host, binaries: &Path) -> Result<bool> {
+    let writer_link = host.dir().join("docker-writer");
+    let has_other_writer = match fs::read_link(&writer_link) {
+        Ok(writer) if writer == binaries => return Ok(false),
+        Ok(_) => true,
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        Err(error) => return Err(error.into()),
+    };
+
+    if has_other_writer {
+        fs::remove_dir_all(host.docker_data())?;
+        fs::create_dir(host.docker_data())?;
+        fs::remove_file(&writer_link)?;
+    }
+    symlink(binaries, &writer_link)?;
+    Ok(has_other_writer)
 }
 
 /// Chooses overlay2 if the kernel supports it and the testbed directory is not on overlayfs itself.

@@ -27,6 +27,7 @@ mod host;
 mod http;
 mod images;
 mod network;
+mod other_engine;
 mod output;
 pub mod patroni;
 mod process;

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
+use crate::other_engine::OtherEngine;
+
 /// The machine lacks a prerequisite of a check. The check is skipped, which fails the run unless
 /// the caller allows it.
 #[derive(Debug, thiserror::Error)]
@@ -31,9 +33,12 @@ impl DockerRelease {
         Ok(self.dir()?.join("client"))
     }
 
-    /// Returns the directory of `dockerd`.
+    /// Returns the directory of `dockerd`. The engine in `SWARM_TEST_ENGINE` counts as the newest.
     pub fn engine_dir(self) -> Result<PathBuf> {
-        Ok(self.dir()?.join("engine"))
+        match (self, OtherEngine::from_environment()?) {
+            (Self::Newest, Some(other)) => Ok(other.dir),
+            (Self::Newest, None) | (Self::Oldest, _) => Ok(self.dir()?.join("engine")),
+        }
     }
 
     fn dir(self) -> Result<PathBuf> {
