@@ -4,6 +4,7 @@
 use crate::membership::AddressError;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swarm_protocol::CLUSTER_PORT;
+use swarm_types::{is_public_address, may_be_anchor_address};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
@@ -175,14 +176,46 @@ fn interface_address(name: &str, interfaces: &[Interface]) -> Result<Option<IpAd
 
 /// Returns the only global unicast address of the physical interfaces. A host without one (a
 /// container, a network namespace) uses its virtual interfaces, except Docker's bridges.
+///
+/// Unlike Docker, it also has a result for a host with an anchor address and one private network.
 pub(crate) fn system_address(interfaces: &[Interface]) -> Result<IpAddr, AddressError> {
     let up = || interfaces.iter().filter(|i| i.is_up);
     let has_physical =
         up().any(|i| i.kind.is_none() && i.addresses.iter().any(|ip| is_global_unicast(*ip)));
-    if has_physical {
-        return single_address(up().filter(|i| i.kind.is_none()));
+    let candidates: Vec<_> = if has_physical {
+        up().filter(|i| i.kind.is_none()).collect()
+    } else {
+        up().filter(|i| !i.is_loopback && !is_docker_bridge(&i.name)).collect()
+    };
+
+    match find_address_beside_anchor(&candidates, interfaces) {
+        Some(address) => Ok(address),
+        None => single_address(candidates.into_iter()),
     }
-    single_address(up().filter(|i| !i.is_loopback && !is_docker_bridge(&i.name)))
+}
+
+/// Returns the only other private IPv4 address of a host that has an anchor address.
+fn find_address_beside_anchor(candidates: &[&Interface], all: &[Interface]) -> Option<IpAddr> {
+    let addresses = candidates.iter().flat_map(|interface| &interface.addresses).copied();
+    let (anchors, others): (Vec<_>, Vec<_>) = addresses
+        .filter(|ip| ip.is_ipv4() && is_global_unicast(*ip) && !is_public_address(*ip))
+        .partition(|ip| may_be_anchor(*ip, all));
+
+    match others[..] {
+        [only] if !anchors.is_empty() => Some(only),
+        _ => None,
+    }
+}
+
+/// An address with the label `eth0:1` is listed as an interface of its own, but belongs to `eth0`.
+pub(super) fn may_be_anchor(ip: IpAddr, interfaces: &[Interface]) -> bool {
+    let Some(carrier) = interfaces.iter().find(|i| i.addresses.contains(&ip)) else {
+        return false;
+    };
+
+    let device = carrier.name.split(':').next();
+    let of_device = interfaces.iter().filter(|i| i.name.split(':').next() == device);
+    may_be_anchor_address(ip, of_device.flat_map(|i| &i.addresses).copied())
 }
 
 fn is_docker_bridge(name: &str) -> bool {
@@ -340,6 +373,26 @@ mod tests {
         );
         let v6 = [lo(), interface("eth0", None, &["2001:db8::1", "fe80::1"])];
         assert_eq!(advertised("", "", &v6), "[2001:db8::1]:2377");
+    }
+
+    #[test]
+    fn a_host_with_an_anchor_address_advertises_its_private_network() {
+        let device = |name, addresses: &[&str]| interface(name, None, addresses);
+        let public = device("eth0", &["192.0.2.5", "10.19.0.5", "2001:db8::5"]);
+        let private = device("eth1", &["10.114.0.2", "2001:db8:1::2"]);
+        let labelled =
+            [device("eth0", &["192.0.2.5"]), device("eth0:1", &["10.19.0.5"]), private.clone()];
+
+        assert_eq!(advertised("", "", &[lo(), public.clone(), private.clone()]), "10.114.0.2:2377");
+        assert_eq!(advertised("", "", &labelled), "10.114.0.2:2377");
+        for ambiguous in [
+            vec![public.clone()],
+            vec![public, private.clone(), device("eth2", &["10.115.0.2"])],
+            vec![device("eth0", &["10.0.0.5", "2001:db8::5"]), private],
+        ] {
+            let result = advertised("", "", &ambiguous);
+            assert!(result.starts_with("! could not choose"), "{ambiguous:?}: {result}");
+        }
     }
 
     #[test]

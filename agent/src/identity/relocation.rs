@@ -11,7 +11,7 @@ use super::{
 };
 use crate::membership::AddressError;
 use std::net::{IpAddr, SocketAddr};
-use swarm_types::JoinRequest;
+use swarm_types::{JoinRequest, is_public_address};
 
 /// Replaces the addresses in `record` that their interfaces have lost.
 pub(crate) fn follow_interfaces(record: &mut NodeRecord, interfaces: &[Interface]) {
@@ -19,6 +19,9 @@ pub(crate) fn follow_interfaces(record: &mut NodeRecord, interfaces: &[Interface
     let mut follow = |ip: IpAddr| {
         let configured = origins.get(&ip).map_or(ip, |origin| origin.configured);
         let carrier = |ip: IpAddr| {
+            if is_anchor_in_place_of(configured, ip, interfaces) {
+                return None;
+            }
             Some((ip, &interfaces.iter().find(|interface| interface.addresses.contains(&ip))?.name))
         };
         let replaced = || {
@@ -63,9 +66,15 @@ fn find_replacement(origin: &AddressOrigin, interfaces: &[Interface]) -> Option<
     addresses
         .iter()
         .filter(|ip| address::is_global_unicast(**ip))
+        .filter(|ip| !is_anchor_in_place_of(origin.configured, **ip, interfaces))
         .filter_map(|ip| Some((distance(*ip)?, *ip)))
         .min()
         .map(|(_, ip)| ip)
+}
+
+/// The new public address of an interface succeeds its old one, however near an anchor address is.
+fn is_anchor_in_place_of(configured: IpAddr, ip: IpAddr, interfaces: &[Interface]) -> bool {
+    is_public_address(configured) && address::may_be_anchor(ip, interfaces)
 }
 
 /// Returns `record` with the addresses that the operator requests. Empty fields of `request` keep
@@ -155,6 +164,25 @@ mod tests {
                 record.listen_addr, record.advertise_addr, record.data_path_addr
             );
             assert_eq!(actual, format!("{expected}:99 {expected}:2377 {expected}"), "{case}");
+        }
+    }
+
+    #[test]
+    fn an_anchor_address_stays_only_if_it_was_configured() {
+        let before = ["46.101.0.5", "10.19.0.5"];
+        let after = ["10.19.0.5", "164.90.0.5"];
+        for (configured, steps, expected) in [
+            ("46.101.0.5:2377", &[&before[..], &after][..], "164.90.0.5:2377"),
+            ("46.101.0.5:2377", &[&before[..], &["10.19.0.5"], &after], "164.90.0.5:2377"),
+            ("10.19.0.5:2377", &[&before[..], &after], "10.19.0.5:2377"),
+        ] {
+            let mut record = record("0.0.0.0:2377", configured);
+
+            for addresses in steps {
+                follow_interfaces(&mut record, &host(addresses));
+            }
+
+            assert_eq!(record.advertise_addr, expected, "{configured} through {steps:?}");
         }
     }
 

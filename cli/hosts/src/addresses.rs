@@ -3,6 +3,7 @@
 use crate::facts::HostFacts;
 use ipnet::IpNet;
 use std::net::IpAddr;
+use swarm_types::may_be_anchor_address;
 
 /// Devices of container engines and hypervisors, which other hosts cannot reach.
 const LOCAL_DEVICE_PREFIXES: [&str; 7] =
@@ -13,7 +14,8 @@ const LOCAL_DEVICE_PREFIXES: [&str; 7] =
 ///
 /// Without a selector the rules prefer, in this order: an address that no other host has, the
 /// family of the managers or else IPv4, a private address if all hosts have one and a public one
-/// otherwise, and a subnet that all hosts share. A remaining tie is an error.
+/// otherwise, one that is no anchor address, and a subnet that all hosts share. A remaining tie is
+/// an error.
 pub fn choose_address(
     facts: &HostFacts,
     selector: Option<&str>,
@@ -46,10 +48,20 @@ pub fn choose_address(
         others.chain(managers.iter().map(|address| vec![*address])).collect();
     let all_have_private = peers.iter().all(|peer| peer.iter().any(is_private));
 
+    // The subnet of a manager is a real network, whatever else its interface has.
+    let is_no_anchor = |net: &IpNet| {
+        managers.iter().any(|manager| net.contains(manager)) || !may_be_anchor(facts, net)
+    };
+
     let wants_ipv4 = managers.first().is_none_or(IpAddr::is_ipv4);
     prefer(&mut choices, |net| !peers.iter().any(|peer| peer.contains(&net.addr())));
     prefer(&mut choices, |net| net.addr().is_ipv4() == wants_ipv4);
+    // An operator who names the public interface means its public address.
+    if facts.addresses.iter().any(|(interface, _)| selector == Some(interface.as_str())) {
+        prefer(&mut choices, is_no_anchor);
+    }
     prefer(&mut choices, |net| is_private(&net.addr()) == all_have_private);
+    prefer(&mut choices, is_no_anchor);
     prefer(&mut choices, |net| {
         peers.iter().all(|peer| peer.iter().any(|address| net.contains(address)))
     });
@@ -76,6 +88,15 @@ fn usable_addresses(facts: &HostFacts) -> impl Iterator<Item = IpNet> {
     let is_local =
         |interface: &str| LOCAL_DEVICE_PREFIXES.iter().any(|prefix| interface.starts_with(prefix));
     facts.addresses.iter().filter(move |(interface, _)| !is_local(interface)).map(|(_, net)| *net)
+}
+
+fn may_be_anchor(facts: &HostFacts, net: &IpNet) -> bool {
+    let Some((interface, _)) = facts.addresses.iter().find(|(_, own)| own == net) else {
+        return false;
+    };
+
+    let of_interface = facts.addresses.iter().filter(|(name, _)| name == interface);
+    may_be_anchor_address(net.addr(), of_interface.map(|(_, other)| other.addr()))
 }
 
 fn prefer(choices: &mut Vec<IpNet>, is_better: impl Fn(&IpNet) -> bool) {
@@ -118,6 +139,30 @@ mod tests {
             choose("eth0 192.0.2.N/32, eth1 10.0.0.N/24", None, &[[192, 0, 2, 9].into()]),
             "192.0.2.1"
         );
+    }
+
+    #[test]
+    fn a_private_address_beside_a_public_one_comes_last() {
+        let droplet = "eth0 192.0.2.N/20, eth0 10.19.0.N/16, eth1 10.114.0.N/20";
+        let peered = "eth0 192.0.2.N/20, eth0 10.19.0.N/16, eth1 10.11N.0.1/20";
+        let dual_stack = "eth0 10.9.0.N/24, eth0 2001:db8::N/64, eth1 10.N.0.1/24";
+        for (addresses, selector, manager, expected) in [
+            (droplet, None, None, "10.114.0.1"),
+            (peered, None, None, "10.111.0.1"),
+            (droplet, None, Some([10, 114, 0, 9]), "10.114.0.1"),
+            (droplet, None, Some([192, 0, 2, 9]), "192.0.2.1"),
+            (droplet, None, Some([10, 19, 0, 9]), "10.19.0.1"),
+            (droplet, Some("eth0"), None, "192.0.2.1"),
+            (droplet, Some("10.19.0.0/16"), None, "10.19.0.1"),
+            ("eth0 192.0.2.N/24, eth0 192.168.128.N/17", None, None, "192.168.128.1"),
+            (dual_stack, None, None, "10.9.0.1"),
+        ] {
+            let managers = Vec::from_iter(manager.map(IpAddr::from));
+
+            let chosen = choose(addresses, selector, &managers);
+
+            assert_eq!(chosen, expected, "{addresses}, {selector:?}, {managers:?}");
+        }
     }
 
     #[test]

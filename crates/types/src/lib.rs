@@ -29,6 +29,7 @@
 //! - `ReadLimit` bounds what the parser of a library buffers. The programs also share `ApiVersion`,
 //!   `Backoff` and `error_chain`.
 
+mod anchor_address;
 mod api_version;
 mod backoff;
 pub mod error_chain;
@@ -58,6 +59,7 @@ pub mod standalone;
 pub mod status_text;
 pub mod validate;
 
+pub use anchor_address::may_be_anchor_address;
 pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
 pub use container::*;
