@@ -10,8 +10,9 @@ use base64::{
 };
 use http::StatusCode;
 use serde::Deserialize;
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use swarm_access::sso::{Claims, VerifiedToken};
+use swarm_access::sso::{Claims, EMAIL_VERIFICATION_CLAIMS, VerifiedToken};
 use swarm_state::SsoProvider;
 use swarm_types::access::{SsoAuthorization, SsoLoginRequest, SsoTarget};
 use url::form_urlencoded;
@@ -158,18 +159,26 @@ fn basic_login(client_id: &str, secret: &str) -> String {
 }
 
 /// The claims of the token take precedence.
-fn merge_userinfo(token: &mut VerifiedToken, mut userinfo: Claims) -> Result<(), InvalidToken> {
+fn merge_userinfo(token: &mut VerifiedToken, userinfo: Claims) -> Result<(), InvalidToken> {
     require_claim(&userinfo, "sub", &token.subject)?;
 
+    merge_claims(&mut token.claims, userinfo);
+    Ok(())
+}
+
+fn merge_claims(claims: &mut Claims, mut userinfo: Claims) {
     // The verification of one address says nothing about another.
-    if token.claims.get("email").is_some_and(|email| userinfo.get("email") != Some(email)) {
-        userinfo.remove("email_verified");
+    let is_no_verification =
+        |claim: &String, _: &mut Value| !EMAIL_VERIFICATION_CLAIMS.contains(&claim.as_str());
+    match (claims.get("email"), userinfo.get("email")) {
+        (Some(signed), other) if other != Some(signed) => userinfo.retain(is_no_verification),
+        (None, Some(_)) => claims.retain(is_no_verification),
+        _ => {}
     }
 
     for (claim, value) in userinfo {
-        token.claims.entry(claim).or_insert(value);
+        claims.entry(claim).or_insert(value);
     }
-    Ok(())
 }
 
 fn derive_nonce(verifier: &str, target: &SsoTarget) -> String {
@@ -183,6 +192,27 @@ fn digest(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_verification_stays_with_its_address() {
+        for name in EMAIL_VERIFICATION_CLAIMS {
+            for (token, userinfo, is_verified) in [
+                (json!({"email": "a@b"}), json!({"email": "a@b", name: true}), true),
+                (json!({"email": "a@b", name: true}), json!({"email": "c@d"}), true),
+                (json!({}), json!({"email": "a@b", name: true}), true),
+                (json!({"email": "a@b"}), json!({"email": "c@d", name: true}), false),
+                (json!({name: true}), json!({"email": "a@b"}), false),
+            ] {
+                let mut claims = token.as_object().unwrap().clone();
+
+                merge_claims(&mut claims, userinfo.as_object().unwrap().clone());
+
+                assert_eq!(claims["email"], "a@b");
+                assert_eq!(claims.contains_key(name), is_verified, "{token}, {userinfo}");
+            }
+        }
+    }
 
     #[test]
     fn a_refused_code_is_no_fault_of_the_client() {

@@ -8,12 +8,15 @@
 //! - The author of a rule is an issuer of each credential from it, so no login exceeds the author.
 //! - Only a login gives such a user rights or a credential.
 //! - A person is one user, identified by the provider and the claim `sub`. Each job is a new user.
+//! - A claim that the provider has left out is unknown, so it never changes the rights of a user.
 
+mod claims;
 mod cleanup;
 mod login;
 mod names;
 mod rules;
 
+pub use claims::EMAIL_VERIFICATION_CLAIMS;
 pub use cleanup::{plan_cleanup, plan_logouts};
 pub use login::{LoginIds, LoginPlan, VerifiedToken, plan_login};
 pub use rules::{InactiveRule, InvalidRule, check_conditions, check_rule_is_active};
@@ -41,6 +44,11 @@ pub enum LoginRefusal {
     NoRule(String),
     #[error("no rule of provider {provider} matches; for the closest one, {}", failures.join(", and "))]
     Mismatch { provider: String, failures: Vec<String> },
+    #[error(
+        "the provider has left the claim {0} out of the token, and your rights depend on it; Entra \
+         ID does so above 200 groups, unless it sends only the groups assigned to the application"
+    )]
+    UnknownClaim(String),
     #[error("a rule matches, but {0}")]
     Inactive(InactiveRule),
     #[error("the rules for these stacks have admitted too many logins; try again later")]

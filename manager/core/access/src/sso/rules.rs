@@ -1,7 +1,9 @@
 //! Checks new rules, and chooses the rights of a login.
 
-use super::{Claims, LoginRefusal};
-use serde_json::Value;
+use super::{
+    Claims, LoginRefusal,
+    claims::{Verdict, describe_failure, judge_condition, judge_rule},
+};
 use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_state::{SsoProvider, State};
 use swarm_types::{
@@ -12,8 +14,6 @@ use swarm_types::{
 /// A provider is one object with all its rules.
 const CONDITION_BYTES_MAX: usize = 1024;
 const CONDITIONS_MAX: usize = 16;
-/// A refusal quotes this much of a claim.
-const QUOTED_CHARS_MAX: usize = 120;
 /// A stranger gets a token with any value of these. For example, every repository on GitHub can
 /// have a branch `main` and an environment `production`. The actor of a job is among them, because
 /// your comment in the repository of a stranger starts a job there in your name.
@@ -24,7 +24,7 @@ const FREELY_CHOSEN_CLAIMS: &str = "iss aud azp typ acr amr nonce email_verified
     run_attempt runner_environment repository_visibility project_visibility user_access_level \
     job_source runner_id ci_config_ref_uri ci_config_sha issuer_scope actor actor_id user_id \
     user_login user_email groups_direct middle_name picture profile website gender birthdate \
-    zoneinfo phone_number_verified ver scope";
+    zoneinfo phone_number_verified ver scope xms_edov hasgroups acct";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRule {
@@ -132,24 +132,56 @@ pub(super) fn choose_rights(
     let candidates =
         provider.rules.iter().filter(|rule| stack.is_none() || rule.spec.rights.covers(stack));
 
-    let mut active = Vec::new();
+    let mut possible = Vec::new();
     let mut inactive = None;
-    for rule in candidates.clone().filter(|rule| failed_conditions(rule, claims).count() == 0) {
-        // Otherwise a person could keep the rights of a group after leaving it.
-        let is_own = rule.origin.issuers.iter().any(|author| author.id == holder);
-        match check_rule_is_active(state, rule, now) {
-            Ok(()) if is_own => inactive = Some(InactiveRule::OwnRule),
-            Ok(()) => active.push(rule),
-            Err(reason) => inactive = Some(reason),
+    for rule in candidates.clone() {
+        match (judge_rule(claims, rule), check_rule_admits(state, rule, holder, now)) {
+            (Verdict::Met | Verdict::Unknown, Ok(())) => possible.push(rule),
+            (Verdict::Met, Err(reason)) => inactive = Some(reason),
+            (Verdict::Unknown, Err(_)) | (Verdict::Failed, _) => {}
+        }
+    }
+    possible.sort_by_key(|rule| Reverse(precedence(rule)));
+
+    let mut matching = possible.clone();
+    matching.retain(|rule| judge_rule(claims, rule) == Verdict::Met);
+    let entitlement = combine_rules(state, &matching);
+
+    // A login sets the rights of all logins of the person, so a guess could demote an admin.
+    if let Some(claim) = find_unknown_claim(&possible, claims) {
+        let certain_rights = entitlement.as_ref().map(|certain| &certain.rights);
+        let possible_rights = combine_rules(state, &possible).map(|widest| widest.rights);
+        if certain_rights != possible_rights.as_ref() {
+            return Err(LoginRefusal::UnknownClaim(claim.to_owned()));
         }
     }
 
-    active.sort_by_key(|rule| Reverse(precedence(rule)));
-    match (active.split_first(), inactive) {
-        (Some((first, others)), _) => Ok(combine_rules(state, first, others)),
+    match (entitlement, inactive) {
+        (Some(entitlement), _) => Ok(entitlement),
         (None, Some(reason)) => Err(LoginRefusal::Inactive(reason)),
         (None, None) => Err(explain_mismatch(&provider.name, candidates, claims)),
     }
+}
+
+fn check_rule_admits(
+    state: &State,
+    rule: &SsoRule,
+    holder: UserId,
+    now: Timestamp,
+) -> Result<(), InactiveRule> {
+    check_rule_is_active(state, rule, now)?;
+
+    // Otherwise a person could keep the rights of a group after leaving it.
+    let is_own = rule.origin.issuers.iter().any(|author| author.id == holder);
+    if is_own { Err(InactiveRule::OwnRule) } else { Ok(()) }
+}
+
+fn find_unknown_claim<'a>(rules: &[&'a SsoRule], claims: &Claims) -> Option<&'a str> {
+    rules
+        .iter()
+        .flat_map(|&rule| &rule.spec.conditions)
+        .find(|condition| judge_condition(claims, condition) == Verdict::Unknown)
+        .map(|condition| condition.claim.as_str())
 }
 
 /// The rules of the admins of stacks come last, the oldest first. Otherwise one of them could take
@@ -162,7 +194,9 @@ fn precedence(rule: &SsoRule) -> Option<impl Ord + use<>> {
     }
 }
 
-fn combine_rules(state: &State, first: &SsoRule, others: &[&SsoRule]) -> Entitlement {
+/// `rules` are sorted by their precedence. Returns `None` without a rule.
+fn combine_rules(state: &State, rules: &[&SsoRule]) -> Option<Entitlement> {
+    let (first, others) = rules.split_first()?;
     let mut entitlement = Entitlement {
         rights: first.spec.rights.clone(),
         rules: BTreeSet::from([first.id]),
@@ -180,7 +214,7 @@ fn combine_rules(state: &State, first: &SsoRule, others: &[&SsoRule]) -> Entitle
             None => entitlement.omitted.push(rule.spec.rights.clone()),
         }
     }
-    entitlement
+    Some(entitlement)
 }
 
 /// Returns `None` if the sum would exceed one of the rules or one of their authors.
@@ -210,25 +244,10 @@ fn failed_conditions<'a>(
     rule: &'a SsoRule,
     claims: &'a Claims,
 ) -> impl Iterator<Item = &'a ClaimCondition> {
-    rule.spec.conditions.iter().filter(|ClaimCondition { claim, value }| {
-        is_unverified(claims, claim) || !has_value(claims.get(claim), value)
-    })
-}
-
-/// Many providers let a person enter any address.
-fn is_unverified(claims: &Claims, claim: &str) -> bool {
-    claim == "email" && !has_value(claims.get("email_verified"), "true")
-}
-
-/// Compares texts, because one provider sends `4711` and `true` as strings and another does not.
-fn has_value(claim: Option<&Value>, expected: &str) -> bool {
-    match claim {
-        Some(Value::String(text)) => text == expected,
-        Some(Value::Number(number)) => number.to_string() == expected,
-        Some(Value::Bool(flag)) => flag.to_string() == expected,
-        Some(Value::Array(items)) => items.iter().any(|item| has_value(Some(item), expected)),
-        Some(Value::Null | Value::Object(_)) | None => false,
-    }
+    rule.spec
+        .conditions
+        .iter()
+        .filter(|condition| judge_condition(claims, condition) != Verdict::Met)
 }
 
 fn explain_mismatch<'a>(
@@ -246,15 +265,4 @@ fn explain_mismatch<'a>(
         .collect();
     failures.dedup();
     LoginRefusal::Mismatch { provider: provider.to_owned(), failures }
-}
-
-fn describe_failure(claims: &Claims, claim: &str) -> String {
-    match claims.get(claim) {
-        None | Some(Value::Null) => format!("the claim {claim} is missing"),
-        Some(_) if is_unverified(claims, claim) => "the claim email_verified is not true".into(),
-        Some(value) => {
-            let quoted: String = value.to_string().chars().take(QUOTED_CHARS_MAX).collect();
-            format!("the claim {claim} fails with {quoted}")
-        }
-    }
 }

@@ -138,6 +138,7 @@ fn a_rule_that_a_stranger_could_meet_is_refused() {
         ("ref=refs/heads/main environment=production", Err(InvalidRule::NoIdentity)),
         ("job_source=push runner_id=12", Err(InvalidRule::NoIdentity)),
         ("actor=ann ref=refs/heads/main", Err(InvalidRule::NoIdentity)),
+        ("xms_edov=true acct=0", Err(InvalidRule::NoIdentity)),
         ("ref=refs/heads/main repository_id=1", Ok(())),
     ] {
         assert_eq!(check_conditions(&conditions(text)), expected, "{text}");
@@ -153,6 +154,16 @@ fn a_refusal_names_the_claim_and_hides_the_expected_value() {
         ("groups=hidden", json!({"groups": null}), Some("groups is missing")),
         ("email=a@b", json!({"email": "a@b", "email_verified": "true"}), None),
         ("email=a@b", json!({"email": "a@b"}), Some("email_verified")),
+        ("email=a@b", json!({"email": "a@b"}), Some("add the optional claim xms_edov")),
+        ("email=a@b", json!({"email": "a@b", "xms_edov": true}), None),
+        ("email=a@b", json!({"email": "a@b", "xms_edov": false}), Some("xms_edov is not true")),
+        (
+            "email=a@b",
+            json!({"email": "a@b", "email_verified": false, "xms_edov": true}),
+            Some("email_verified is not true"),
+        ),
+        ("groups=hidden", json!({"hasgroups": true}), Some("left the claim groups out")),
+        ("groups=a", json!({"groups": ["a"], "_claim_names": {"groups": "src1"}}), None),
     ] {
         let mut cluster = Cluster::new(PEOPLE);
         cluster.allow(rule, Viewer, "shop");
@@ -164,6 +175,35 @@ fn a_refusal_names_the_claim_and_hides_the_expected_value() {
             None => assert!(result.is_ok(), "{rule}"),
         }
     }
+}
+
+#[test]
+fn groups_that_the_provider_leaves_out_demote_no_user() {
+    let mut cluster = Cluster::new(PEOPLE);
+    cluster.allow("groups=leads", Admin, "shop");
+    cluster.allow("tid=1", Viewer, "shop");
+    let ann = cluster.log_in(json!({"sub": "ann", "tid": 1, "groups": ["leads"]})).unwrap();
+
+    let result = cluster.log_in(json!({"sub": "ann", "tid": 1, "_claim_names": {"groups": "s"}}));
+
+    assert_eq!(result, Err(LoginRefusal::UnknownClaim("groups".into())));
+    assert_eq!(cluster.rights(ann, Duration::ZERO).unwrap(), "admin of shop");
+}
+
+#[test]
+fn groups_that_cannot_change_the_rights_may_be_left_out() {
+    let mut cluster = Cluster::new(PEOPLE);
+    cluster.allow("groups=staff", Viewer, "shop");
+    cluster.allow("groups=leads tid=2", Admin, "shop");
+    cluster.allow("oid=ann", Deployer, "shop");
+    cluster.allow("sub=lead", Admin, "blog");
+    cluster.log_in(json!({"sub": "lead"})).unwrap();
+    cluster.allow("groups=writers", Admin, "blog");
+    cluster.set_author("id:lead");
+
+    let ann = cluster.log_in(json!({"oid": "ann", "tid": 1, "hasgroups": true})).unwrap();
+
+    assert_eq!(cluster.rights(ann, Duration::ZERO).unwrap(), "deployer of shop");
 }
 
 #[test]
