@@ -50,6 +50,7 @@ pub fn run_check<'a>(
         let name = &certificate.name;
         let directory = directory_url(&client.spec);
 
+        let retry_after_tx = watch::Sender::default();
         let (result, interval_max) =
             match (failure_at(certificate, directory), issued_by(certificate, directory)) {
                 (Some(failure), _) => (
@@ -57,7 +58,7 @@ pub fn run_check<'a>(
                     DNS_INTERVAL_MAX,
                 ),
                 (None, Some(acme)) => (
-                    check_renewal(client, name, acme).await,
+                    check_renewal(client, name, acme, retry_after_tx.clone()).await,
                     ARI_INTERVAL_MAX.min(lifetime(&acme.keyed) / 20),
                 ),
                 (None, None) => return ARI_INTERVAL_MAX,
@@ -71,7 +72,8 @@ pub fn run_check<'a>(
             );
             HOUR
         });
-        interval.min(interval_max).max(INTERVAL_MIN)
+        let server_delay = retry_after_tx.borrow().since(crate::now()).min(ARI_INTERVAL_MAX);
+        interval.min(interval_max).max(server_delay).max(INTERVAL_MIN)
     })
 }
 
@@ -101,10 +103,11 @@ async fn check_renewal(
     client: &AcmeClient,
     name: &str,
     acme: &AcmeCertificate,
+    retry_after_tx: watch::Sender<Timestamp>,
 ) -> Result<Duration, AcmeError> {
     let Some(id) = renewal_id(&acme.keyed) else { return Ok(ARI_INTERVAL_MAX) };
     let (info, retry_after) =
-        match client.open_account(watch::Sender::default()).await?.renewal_info(&id).await {
+        match client.open_account(retry_after_tx).await?.renewal_info(&id).await {
             Err(instant_acme::Error::Unsupported(_)) => return Ok(ARI_INTERVAL_MAX),
             result => result?,
         };

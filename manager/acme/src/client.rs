@@ -67,6 +67,13 @@ impl From<instant_acme::Error> for AcmeError {
 }
 
 impl AcmeError {
+    /// Whether the server has refused the request for what it asks. A server that is busy or
+    /// limits our rate has not judged it, and gets no further request at once.
+    pub(crate) fn is_verdict(&self) -> bool {
+        let Self::Rejected(problem) = self else { return false };
+        !matches!(problem.status, Some(429 | 500..)) && !self.is_problem("rateLimited")
+    }
+
     /// `kind` is the last part of the URN of an error type (RFC 8555, section 6.7).
     pub(crate) fn is_problem(&self, kind: &str) -> bool {
         let Self::Rejected(Problem { r#type: Some(urn), .. }) = self else { return false };
@@ -157,4 +164,29 @@ pub(crate) fn generate_key() -> Result<PrivateKey, KeyError> {
 pub(crate) fn renewal_id(keyed: &KeyedChain) -> Option<CertificateIdentifier<'static>> {
     CertificateIdentifier::try_from(&CertificateDer::from_pem_slice(keyed.chain.as_bytes()).ok()?)
         .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_server_gives_no_verdict() {
+        for (kind, status, is_verdict) in [
+            ("alreadyReplaced", 409, true),
+            ("malformed", 400, true),
+            ("rateLimited", 403, false),
+            ("malformed", 429, false),
+            ("serverInternal", 503, false),
+        ] {
+            let error = AcmeError::Rejected(Problem {
+                r#type: Some(format!("urn:ietf:params:acme:error:{kind}")),
+                detail: None,
+                status: Some(status),
+                subproblems: Vec::new(),
+            });
+
+            assert_eq!(error.is_verdict(), is_verdict, "{kind} {status}");
+        }
+    }
 }

@@ -156,8 +156,7 @@ impl OrderAttempt<'_> {
             // Servers report a failed validation in different responses. The authorization always
             // has the reason.
             if let Err(error) = result.await
-                && (!matches!(error, AcmeError::Rejected(_))
-                    || order.refresh().await?.status == OrderStatus::Pending)
+                && (!error.is_verdict() || order.refresh().await?.status == OrderStatus::Pending)
             {
                 return Err(error);
             }
@@ -201,7 +200,7 @@ impl OrderAttempt<'_> {
             {
                 Err(AcmeError::Protocol(instant_acme::Error::Unsupported(_))) => {}
                 // An unfinished order has replaced the certificate, or the server does not know it.
-                Err(error @ AcmeError::Rejected(_)) if !error.is_problem("rateLimited") => {
+                Err(error) if error.is_verdict() => {
                     tracing::info!(
                         name = self.certificate.name,
                         %error,

@@ -1,6 +1,6 @@
 //! Records the results of orders, and derives the times of retries and renewals from them.
 
-use crate::limits::{HOUR, WEEK};
+use crate::limits::{DAY, HOUR, WEEK, compact_history};
 use std::{collections::BTreeSet, net::IpAddr, ops::Range, time::Duration};
 use swarm_state::{
     AcmeCertificate, AcmeFailure, Certificate, ChallengeKind, EndedOrder, KeyedChain,
@@ -8,7 +8,6 @@ use swarm_state::{
 use swarm_types::{Timestamp, Version};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(86_400);
 /// The step with a delay of 10 minutes.
 const SHORT_STEP_MAX: u32 = 3;
 /// The addresses of a CDN change all the time. Further changes reset the back-off only if the name
@@ -35,6 +34,7 @@ pub enum FailureKind {
 pub struct OrderFailure {
     pub kind: FailureKind,
     pub message: String,
+    /// The server's `Retry-After`, or zero.
     pub retry_after: Timestamp,
     /// Whether a DNS zone can validate the name.
     pub has_zone: bool,
@@ -106,6 +106,18 @@ pub fn record_failure(
     let Some(order) = certificate.order.clone() else { return };
     let previous = failure_at(certificate, &order.directory).cloned().unwrap_or_default();
 
+    let is_of_server = matches!(
+        failure.kind,
+        FailureKind::Unsent | FailureKind::Transient | FailureKind::Rejected
+    );
+    if is_of_server && !failure.retry_after.is_zero() {
+        // The server keeps an order that it has accepted, and has counted no other.
+        certificate.order.take_if(|order| order.url.is_none());
+        let previous = AcmeFailure { directory: order.directory, ..previous };
+        certificate.failure = Some(defer(previous, failure, spec_version, now));
+        return;
+    }
+
     let mut backoff_step =
         if previous.spec_version == spec_version { previous.backoff_step + 1 } else { 1 };
     // Only a failed validation of the name's addresses gets a step without a delay.
@@ -161,6 +173,29 @@ pub fn record_failure(
     });
 }
 
+/// A response with `Retry-After` says nothing about the name. It is no further failure, so the
+/// back-off does not grow, and the hosts of a wildcard keep waiting for it.
+fn defer(
+    previous: AcmeFailure,
+    failure: OrderFailure,
+    spec_version: Version,
+    now: Timestamp,
+) -> AcmeFailure {
+    // The delay of a real failure has passed, and must not start again.
+    let at = if previous.count > 0 { previous.at } else { now };
+    let backoff_step =
+        if previous.spec_version == spec_version { previous.backoff_step } else { 0 };
+
+    AcmeFailure {
+        at,
+        backoff_step,
+        spec_version,
+        message: failure.message,
+        retry_after: failure.retry_after.clamp(now.after(MINUTE), now.after(WEEK)),
+        ..previous
+    }
+}
+
 pub fn choose_challenge(certificate: &Certificate, has_zone: bool) -> ChallengeKind {
     match certificate.challenge_kind {
         _ if certificate.name.starts_with('*') => ChallengeKind::Dns01,
@@ -181,13 +216,7 @@ fn next_challenge(failed: ChallengeKind, has_zone: bool) -> ChallengeKind {
 pub fn end_order(certificate: &mut Certificate, is_issued: bool, now: Timestamp) {
     let Some(order) = certificate.order.take() else { return };
 
-    let has_weekly_limit =
-        |ended: &EndedOrder| ended.is_issued && ended.directory == crate::settings::LETS_ENCRYPT;
-    certificate.ended_orders.retain(|ended| {
-        let period = if has_weekly_limit(ended) { WEEK } else { 3 * HOUR };
-        now.since(ended.ended_at) < period
-    });
-
+    compact_history(&mut certificate.ended_orders, &order.directory, now);
     certificate.ended_orders.push(EndedOrder {
         directory: order.directory,
         ended_at: now,

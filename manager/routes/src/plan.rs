@@ -247,7 +247,7 @@ fn plan_orders(input: &PlanInput<'_>, plan: &mut CertificatePlan) {
         plan.orders.push((certificate.name.clone(), spec_version));
         if certificate.order.is_none() {
             let is_renewal = schedule::issued_by(certificate, directory).is_some();
-            limits.count_order(&certificate.name, now, !is_renewal);
+            limits.count_order(&certificate.name, now, is_renewal);
             let order = Some(AcmeOrder {
                 directory: directory.to_owned(),
                 is_renewal,

@@ -433,6 +433,9 @@ impl StatusView<'_> {
         let of_dns = failure.dns_message.as_ref().filter(|message| **message != failure.message);
         let of_dns = of_dns.map(|message| format!("; with DNS-01: {message}")).unwrap_or_default();
         let advice = match failure.addresses {
+            _ if failure.retry_after > self.now => {
+                "Wait, as the server has asked, or provide the certificate in a secret"
+            }
             _ if failure.dns_message.is_some() => ZONE_ADVICE,
             Some(_) => {
                 "Point the name to the proxy's nodes, and open port 80 or 443. \

@@ -196,11 +196,16 @@ impl World {
         self.attempts.iter().map(|(_, time)| time.as_secs() / unit.as_secs()).collect()
     }
 
-    fn most_attempts_within(&self, period: Duration) -> usize {
-        let count_from = |start: Duration| {
-            self.attempts.iter().filter(|(_, time)| (start..start + period).contains(time)).count()
-        };
-        self.attempts.iter().map(|(_, start)| count_from(*start)).max().unwrap()
+    /// Whether a server that refills `capacity` tokens per `period` has one for each attempt.
+    fn fits_bucket(&self, capacity: u32, period: Duration) -> bool {
+        // The tokens are counted by the time in which they return.
+        let (mut tokens, mut previous) = (period, Duration::ZERO);
+        for (_, time) in &self.attempts {
+            let refilled = period.min(tokens + (*time - previous));
+            let Some(left) = refilled.checked_sub(period / capacity) else { return false };
+            (tokens, previous) = (left, *time);
+        }
+        true
     }
 
     fn route(&self, host: &str) -> RouteStatus {

@@ -31,13 +31,14 @@ fn a_rehearsal_serves_the_old_certificate_and_orders_none() {
 fn neither_deployments_nor_lost_leaders_exceed_five_failures_an_hour() {
     for outcome in [wrong_dns(), Outcome::LeaderLost] {
         let mut world = World::with_routes(SHOP);
-        for _ in 0..40 {
+        for _ in 0..200 {
             world.run(7 * MINUTE, &outcome);
             world.remove("shop");
             world.run(MINUTE, &outcome);
             world.deploy("shop", SHOP);
         }
-        assert_eq!(world.most_attempts_within(HOUR), 5);
+        assert!(world.fits_bucket(5, HOUR), "{:?}", world.attempt_times(MINUTE));
+        assert_eq!(world.attempts.len(), 5 + 200 * 8 / 12);
     }
 }
 
@@ -92,23 +93,65 @@ fn world_with_names(count: usize, name: impl Fn(usize) -> String) -> World {
 }
 
 #[test]
-fn a_domain_gets_fifty_new_certificates_a_week() {
+fn a_domain_gets_fifty_new_certificates_and_then_one_every_202_minutes() {
     let mut world = world_with_names(110, |n| format!("h{n:03}.example.com"));
-    world.run(DAY, &ISSUED);
-    assert!(
-        world.describe("h109.example.com").ends_with(
-            "in 6 days, because of the limit of 50 new certificates per domain and week"
-        )
-    );
+
+    world.run(MINUTE, &ISSUED);
+    let waiting = world.describe("h109.example.com");
     world.run(21 * DAY, &ISSUED);
-    assert_eq!((world.attempts.len(), world.most_attempts_within(7 * DAY)), (110, 50));
+
+    let reason = "in 3 hours, because of the limit of 50 new certificates per domain and week";
+    assert!(waiting.ends_with(reason), "{waiting}");
+    let minutes = world.attempt_times(MINUTE);
+    assert_eq!([minutes[49], minutes[50], minutes[51], minutes[109]], [0, 201, 403, 12_096]);
+    assert!(world.fits_bucket(50, 7 * DAY));
 }
 
 #[test]
-fn an_account_sends_300_orders_in_three_hours() {
+fn an_account_sends_300_orders_and_then_one_every_36_seconds_but_renews_at_once() {
     let mut world = world_with_names(310, |n| format!("www.example{n}.co.uk"));
+
     world.run(4 * HOUR, &ISSUED);
-    assert_eq!((world.attempts.len(), world.most_attempts_within(3 * HOUR)), (310, 300));
+    let seconds = world.attempt_times(Duration::from_secs(1));
+    world.now = world.now.after(70 * DAY);
+    world.run(Duration::from_secs(1), &ISSUED);
+
+    assert_eq!([seconds[299], seconds[300], seconds[309]], [0, 36, 360]);
+    assert_eq!(world.attempts.len(), 2 * 310);
+}
+
+#[test]
+fn the_servers_delay_is_no_failure_of_the_name() {
+    let mut world = World::with_routes(SHOP);
+
+    world.run(8 * MINUTE, &Outcome::RateLimited(Duration::from_secs(1)));
+    world.run(2 * MINUTE, &wrong_dns());
+
+    assert_eq!(world.attempt_times(MINUTE), [0, 1, 2, 3, 4, 5, 6, 7, 8, 8, 9]);
+    assert_eq!(world.state.certificate_named(SHOP).unwrap().ended_orders.len(), 3);
+}
+
+#[test]
+fn the_servers_delay_neither_repeats_nor_resets_the_back_off() {
+    let mut world = World::with_routes(SHOP);
+
+    world.run(111 * MINUTE, &wrong_dns());
+    world.run(5 * MINUTE, &Outcome::RateLimited(5 * MINUTE));
+    world.run(20 * HOUR, &wrong_dns());
+
+    assert_eq!(world.attempt_times(MINUTE), [0, 0, 1, 11, 111, 116, 116]);
+}
+
+#[test]
+fn an_accepted_order_outlasts_the_servers_delay() {
+    let mut world = World::with_routes(SHOP);
+    world.settle(&BTreeSet::new());
+    world.edit(SHOP, |certificate| certificate.order.as_mut().unwrap().url = Some("url".into()));
+
+    world.run(HOUR, &Outcome::RateLimited(5 * MINUTE));
+
+    let order = world.state.certificate_named(SHOP).unwrap().order.clone();
+    assert_eq!(order.unwrap().url.as_deref(), Some("url"));
 }
 
 #[test]
@@ -127,11 +170,15 @@ fn failing_names_leave_orders_and_slots_to_a_new_name() {
 
 #[test]
 fn only_lets_encrypt_has_five_certificates_per_name_and_week() {
-    for (directory, count) in [("", 5), ("https://ca.internal/directory", 14)] {
+    for (directory, count) in [("", 5 + 20), ("https://ca.internal/directory", 58)] {
         let mut world = World::with_routes(SHOP);
         world.configure(|proxy| proxy.acme.directory = directory.into());
-        world.run(28 * DAY, &Outcome::Issued(DAY));
-        assert_eq!(world.most_attempts_within(7 * DAY), count);
+
+        world.run(29 * DAY, &Outcome::Issued(DAY));
+
+        assert_eq!(world.attempts.len(), count);
+        assert_eq!(world.fits_bucket(5, 7 * DAY), directory.is_empty());
+        assert!(world.state.certificate_named(SHOP).unwrap().ended_orders.len() <= 11);
     }
 }
 

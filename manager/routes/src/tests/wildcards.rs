@@ -65,6 +65,16 @@ fn hosts_show_the_failure_of_their_wildcard_and_later_order_alone() {
 }
 
 #[test]
+fn hosts_wait_for_a_wildcard_that_the_server_defers() {
+    let mut world = World::with_routes(SHOP);
+    set_zone(&mut world, &[WILDCARD]);
+
+    world.run(5 * HOUR, &Outcome::RateLimited(HOUR));
+
+    assert_eq!(ordered_names(&world), [WILDCARD; 5]);
+}
+
+#[test]
 fn a_host_in_a_zone_tries_dns_after_http() {
     let mut world = World::with_routes(SHOP);
     set_zone(&mut world, &[]);
