@@ -42,8 +42,8 @@ mod rules;
 mod alerts;
 
 pub use alerts::{
-    AlertTracker, ClockReading, Delivery, Message, NodeChecks, cut_text, describe_alerts,
-    describe_missing_leader,
+    AlertText, AlertTracker, ClockReading, Delivery, Markup, Message, NodeChecks, describe_alerts,
+    describe_missing_leader, to_short_line,
 };
 pub use backups::{
     check_missing_backups, describe_backup_run, describe_backup_settings, list_backups,

@@ -1,10 +1,9 @@
 //! Reads the URL of a channel, and sends a message in the form that its receiver takes.
 
-use super::{http_sender::HttpTarget, mail_sender::MailTarget};
+use super::{http_sender::HttpTarget, mail_sender::MailTarget, payload::Receiver};
 use futures_util::future::BoxFuture;
-use serde_json::{Value, json};
 use std::time::Duration;
-use swarm_health::{Message, cut_text};
+use swarm_health::{Message, to_short_line};
 use swarm_state::AlertChannel;
 use swarm_types::alerts::{ChannelKind, ChannelUrl};
 use url::Url;
@@ -13,13 +12,7 @@ use url::Url;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 const URL_BYTES_MAX: usize = 2000;
 const ERROR_BYTES_MAX: usize = 300;
-/// The receivers count characters, except ntfy, which refuses a message of 4,096 bytes and limits
-/// the JSON around it.
-const SLACK_BYTES_MAX: usize = 3000;
-const DISCORD_BYTES_MAX: usize = 2000;
-const TELEGRAM_BYTES_MAX: usize = 4096;
-const NTFY_BYTES_MAX: usize = 3500;
-const TITLE_BYTES_MAX: usize = 200;
+const MATTERMOST_ID_BYTES: usize = 26;
 
 /// No message repeats the URL.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,15 +48,11 @@ pub enum InvalidDestination {
 pub struct Destination {
     pub kind: ChannelKind,
     pub host: String,
-    target: Target,
+    pub(super) target: Target,
 }
 
-enum Target {
-    /// `recipient` is the chat of Telegram or the topic of ntfy.
-    Http {
-        target: HttpTarget,
-        recipient: String,
-    },
+pub(super) enum Target {
+    Http { target: HttpTarget, receiver: Receiver },
     Mail(MailTarget),
 }
 
@@ -82,14 +71,10 @@ pub fn deliver<'a>(
             Err(_) => Err(format!("no response within {} s", DELIVERY_TIMEOUT.as_secs())),
         };
 
-        let describe = |reason: String| {
-            format!(
-                "the delivery to {} failed: {}",
-                destination.host,
-                reason.replace(char::is_control, " ")
-            )
-        };
-        result.map_err(|reason| cut_text(&describe(reason), ERROR_BYTES_MAX))
+        result.map_err(|reason| {
+            let line = format!("the delivery to {} failed: {reason}", destination.host);
+            to_short_line(&line, ERROR_BYTES_MAX)
+        })
     })
 }
 
@@ -127,26 +112,28 @@ impl Destination {
             (_, Some(_)) => return Err(InvalidDestination::Scheme),
         };
 
-        let recipient = match kind {
-            ChannelKind::Telegram => take_chat(&mut url).ok_or(InvalidDestination::Telegram)?,
-            ChannelKind::Ntfy => take_topic(&mut url).ok_or(InvalidDestination::Topic)?,
-            _ => String::new(),
+        let receiver = match kind {
+            ChannelKind::Webhook if is_mattermost_hook(&url) => Receiver::MattermostWebhook,
+            ChannelKind::Webhook => Receiver::Webhook,
+            ChannelKind::Slack if kind_of_host(&host) == ChannelKind::Slack => Receiver::Slack,
+            ChannelKind::Slack => Receiver::SlackCompatible,
+            ChannelKind::Discord => Receiver::Discord,
+            ChannelKind::Telegram => Receiver::Telegram {
+                chat: take_chat(&mut url).ok_or(InvalidDestination::Telegram)?,
+            },
+            ChannelKind::Ntfy => {
+                Receiver::Ntfy { topic: take_topic(&mut url).ok_or(InvalidDestination::Topic)? }
+            }
+            ChannelKind::Heartbeat => Receiver::Heartbeat,
+            ChannelKind::Mail => unreachable!("no URL of HTTP is for mail"),
         };
-        Ok(Self {
-            kind,
-            host,
-            target: Target::Http { target: HttpTarget::parse(&url)?, recipient },
-        })
+        Ok(Self { kind, host, target: Target::Http { target: HttpTarget::parse(&url)?, receiver } })
     }
 
     async fn send(&self, message: &Message) -> Result<(), tower::BoxError> {
         match &self.target {
-            Target::Http { target, recipient } => {
-                target.send(encode(self.kind, recipient, message)).await
-            }
-            Target::Mail(target) => {
-                target.send(&cut_text(&message.title, TITLE_BYTES_MAX), &message.text).await
-            }
+            Target::Http { target, receiver } => target.send(receiver.encode(message)).await,
+            Target::Mail(target) => target.send(message).await,
         }
     }
 }
@@ -160,6 +147,12 @@ fn kind_of_host(host: &str) -> ChannelKind {
         "ntfy.sh" => ChannelKind::Ntfy,
         _ => ChannelKind::Webhook,
     }
+}
+
+fn is_mattermost_hook(url: &Url) -> bool {
+    let Some((_, id)) = url.path().rsplit_once("/hooks/") else { return false };
+    id.len() == MATTERMOST_ID_BYTES
+        && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }
 
 fn take_chat(url: &mut Url) -> Option<String> {
@@ -180,37 +173,9 @@ fn take_topic(url: &mut Url) -> Option<String> {
     (!topic.is_empty()).then_some(topic)
 }
 
-/// The error of a task is untrusted, so it must neither mention people nor hide a link. Returns
-/// `None` for a request without a body.
-fn encode(kind: ChannelKind, recipient: &str, message: &Message) -> Option<Value> {
-    let text = message.to_chat_text();
-    Some(match kind {
-        ChannelKind::Webhook => json!(message),
-        ChannelKind::Slack => {
-            let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-            json!({"text": cut_text(&escaped, SLACK_BYTES_MAX)})
-        }
-        ChannelKind::Discord => {
-            let content = cut_text(&text.replace("](", "] ("), DISCORD_BYTES_MAX);
-            json!({"content": content, "allowed_mentions": {"parse": []}})
-        }
-        ChannelKind::Telegram => {
-            json!({"chat_id": recipient, "text": cut_text(&text, TELEGRAM_BYTES_MAX)})
-        }
-        ChannelKind::Ntfy => json!({
-            "topic": recipient,
-            "title": cut_text(&message.title, TITLE_BYTES_MAX),
-            "message": cut_text(&message.text, NTFY_BYTES_MAX),
-            "priority": if message.has_firing_error() { 4 } else { 3 },
-        }),
-        ChannelKind::Heartbeat | ChannelKind::Mail => return None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::alerts::Alert;
 
     #[test]
     fn the_prefix_or_the_host_selects_the_kind() {
@@ -244,27 +209,6 @@ mod tests {
                     .map(|destination| destination.kind),
                 expected,
                 "{url}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_long_error_fits_each_chat_and_mentions_no_one() {
-        let alert = Alert {
-            cause: format!("<!channel> [a](b) {}", "ü&".repeat(3000)),
-            ..Alert::default()
-        };
-        let message = Message::new(None, None, vec![alert]);
-        for (kind, field, bytes_max, start) in [
-            (ChannelKind::Slack, "text", 3000, "&lt;!channel&gt;"),
-            (ChannelKind::Discord, "content", 2000, "[a] (b)"),
-            (ChannelKind::Telegram, "text", 4096, "<!channel>"),
-        ] {
-            let body = encode(kind, "1", &message).unwrap();
-            let text = body[field].as_str().unwrap();
-            assert!(
-                text.len() <= bytes_max && text.contains(start) && text.ends_with('…'),
-                "{kind}: {text}"
             );
         }
     }

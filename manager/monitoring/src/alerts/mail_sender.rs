@@ -1,13 +1,19 @@
 //! Sends one mail over SMTP.
 
-use super::{destination::InvalidDestination, http_sender::parse_login};
+use super::{
+    destination::InvalidDestination, http_sender::parse_login, mail_greeting::choose_client_id,
+    payload::TITLE_BYTES_MAX,
+};
 use lettre::{
     AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor,
     message::{Mailbox, header::ContentType},
     transport::smtp::authentication::Credentials,
 };
+use swarm_health::{Markup, Message};
 use tower::BoxError;
 use url::Url;
+
+const BODY_BYTES_MAX: usize = 32 << 10;
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
 
@@ -63,15 +69,18 @@ impl MailTarget {
         Ok(Self { security, host, port: url.port().unwrap_or(default_port), login, from, to })
     }
 
-    pub(super) async fn send(&self, subject: &str, text: &str) -> Result<(), BoxError> {
-        let id = format!("<{:032x}@{}>", rand::random::<u128>(), self.from.email.domain());
-        let mail = lettre::Message::builder()
-            .from(self.from.clone())
-            .subject(subject)
-            .message_id(Some(id))
-            .header(ContentType::TEXT_PLAIN);
-        let mail =
-            self.to.iter().fold(mail, |mail, to| mail.to(to.clone())).body(text.to_owned())?;
+    pub(super) async fn send(&self, message: &Message) -> Result<(), BoxError> {
+        let hostname = nix::unistd::gethostname()?;
+        self.send_from(&hostname.to_string_lossy(), message).await
+    }
+
+    pub(super) async fn send_from(
+        &self,
+        hostname: &str,
+        message: &Message,
+    ) -> Result<(), BoxError> {
+        let mail = self.compose(message)?;
+        let client_id = choose_client_id(hostname, (&self.host, self.port)).await?;
 
         let mut builder = match self.security {
             Security::StartTls => Transport::starttls_relay(&self.host)?,
@@ -81,9 +90,23 @@ impl MailTarget {
         if let Some(login) = &self.login {
             builder = builder.credentials(login.clone());
         }
-        let transport: Transport = builder.port(self.port).build();
+        let transport: Transport = builder.port(self.port).hello_name(client_id).build();
 
         // The message of lettre already includes its source.
         transport.send(mail).await.map(drop).map_err(|error| error.to_string().into())
+    }
+
+    /// Gmail refuses a mail without a valid `Message-ID`. lettre adds `Date` and `MIME-Version`.
+    pub(super) fn compose(&self, message: &Message) -> Result<lettre::Message, BoxError> {
+        let id = format!("<{:032x}@{}>", rand::random::<u128>(), self.from.email.domain());
+        let mut mail = lettre::Message::builder()
+            .from(self.from.clone())
+            .subject(message.title.render(Markup::Header, TITLE_BYTES_MAX))
+            .message_id(Some(id))
+            .header(ContentType::TEXT_PLAIN);
+        for to in &self.to {
+            mail = mail.to(to.clone());
+        }
+        Ok(mail.body(message.text.render(Markup::Plain, BODY_BYTES_MAX))?)
     }
 }

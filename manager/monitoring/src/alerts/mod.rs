@@ -7,9 +7,13 @@
 
 mod destination;
 mod http_sender;
+mod mail_greeting;
 mod mail_sender;
 mod missing_leader;
 mod notifier;
+mod payload;
+#[cfg(test)]
+mod tests;
 
 pub use destination::{Destination, deliver};
 pub use missing_leader::report_missing_leader;

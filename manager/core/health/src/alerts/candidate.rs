@@ -2,8 +2,9 @@
 //! which it is expected.
 
 use super::{
-    NodeChecks, cut_text,
+    NodeChecks,
     level::{Level, LevelHistory},
+    to_short_line,
 };
 use crate::{Kind, Problem, Reference};
 use std::time::Duration;
@@ -81,10 +82,9 @@ impl Candidate {
             (false, false) => Duration::ZERO,
         };
 
-        let to_line = |text: &str| cut_text(&text.replace(char::is_control, " "), TEXT_BYTES_MAX);
-        let title = to_line(&problem.title);
-        let cause = to_line(&problem.cause);
-        let advice = to_line(&problem.advice);
+        let title = to_short_line(&problem.title, TEXT_BYTES_MAX);
+        let cause = to_short_line(&problem.cause, TEXT_BYTES_MAX);
+        let advice = to_short_line(&problem.advice, TEXT_BYTES_MAX);
         let path = page_of(problem.object.as_ref());
 
         let level = Level::of_problem(&problem);

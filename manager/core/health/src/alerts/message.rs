@@ -1,12 +1,9 @@
 //! Words the message that one delivery carries.
 
+use super::text::AlertText;
 use serde::Serialize;
 use std::cmp::Reverse;
 use swarm_types::{ClusterId, Severity, Timestamp, alerts::Alert};
-
-/// The limit of the text for a webhook or a mail. The other channels cut it further.
-const TEXT_BYTES_MAX: usize = 32 << 10;
-const ELLIPSIS: &str = " …";
 
 /// The body that a webhook receives.
 #[derive(Debug, Clone, Serialize)]
@@ -14,9 +11,9 @@ const ELLIPSIS: &str = " …";
 pub struct Message {
     cluster: Option<ClusterId>,
     /// One line.
-    pub title: String,
-    /// Plain text with one paragraph for each alert.
-    pub text: String,
+    pub title: AlertText,
+    /// One paragraph for each alert.
+    pub text: AlertText,
     alerts: Vec<MessageEntry>,
 }
 
@@ -63,8 +60,8 @@ impl Message {
             first
         };
 
-        let paragraphs: Vec<_> = alerts.iter().map(MessageEntry::paragraph).collect();
-        Self { cluster, title, text: cut_text(&paragraphs.join("\n\n"), TEXT_BYTES_MAX), alerts }
+        let text = AlertText::join(alerts.iter().map(MessageEntry::paragraph));
+        Self { cluster, title: AlertText::paragraph(&[&title], ""), text, alerts }
     }
 
     /// Returns the message of `swarm alert test`. It has no alerts, so that a webhook opens no
@@ -72,7 +69,12 @@ impl Message {
     #[must_use]
     pub fn test(cluster: Option<ClusterId>, channel: &str) -> Self {
         let text = format!("This is a test of the alert channel {channel}. Nothing is wrong.");
-        Self { cluster, title: "Test of Swarm's alerts".to_owned(), text, alerts: Vec::new() }
+        Self {
+            cluster,
+            title: AlertText::paragraph(&["Test of Swarm's alerts"], ""),
+            text: AlertText::paragraph(&[&text], ""),
+            alerts: Vec::new(),
+        }
     }
 
     #[must_use]
@@ -84,11 +86,11 @@ impl Message {
 
     /// For a channel without titles. The title has the count, which a cut text would lose.
     #[must_use]
-    pub fn to_chat_text(&self) -> String {
+    pub fn to_chat_text(&self) -> AlertText {
         if self.alerts.len() == 1 {
             self.text.clone()
         } else {
-            format!("{}\n\n{}", self.title, self.text)
+            AlertText::join([self.title.clone(), self.text.clone()])
         }
     }
 }
@@ -103,26 +105,13 @@ impl MessageEntry {
         format!("{word}: {}", self.title)
     }
 
-    fn paragraph(&self) -> String {
-        if self.state == AlertState::Resolved {
-            return self.headline();
+    fn paragraph(&self) -> AlertText {
+        let headline = self.headline();
+        match self.state {
+            AlertState::Resolved => AlertText::paragraph(&[&headline], ""),
+            AlertState::Firing => {
+                AlertText::paragraph(&[&headline, &self.cause, &self.advice], &self.link)
+            }
         }
-
-        let details =
-            [&self.cause, &self.advice, &self.link].into_iter().filter(|text| !text.is_empty());
-        details.fold(self.headline(), |paragraph, line| format!("{paragraph}\n{line}"))
     }
-}
-
-/// Shortens a text to `bytes_max` bytes, including the mark of the cut.
-#[must_use]
-pub fn cut_text(text: &str, bytes_max: usize) -> String {
-    if text.len() <= bytes_max {
-        return text.to_owned();
-    }
-
-    let end = (0..=bytes_max.saturating_sub(ELLIPSIS.len()))
-        .rfind(|end| text.is_char_boundary(*end))
-        .unwrap_or(0);
-    format!("{}{ELLIPSIS}", &text[..end])
 }

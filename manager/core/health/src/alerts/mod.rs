@@ -9,14 +9,17 @@
 //! - The log changes only with an alert, a delivery or a failure, so a healthy cluster writes
 //!   nothing.
 //! - Each channel has at most one open delivery, and no channel waits for another.
+//! - The text of a message leaves only through [`AlertText::render`], so it is never markup.
 
 mod candidate;
 mod flapping;
 mod level;
 mod message;
+mod text;
 mod tracker;
 
-pub use message::{Message, cut_text};
+pub use message::Message;
+pub use text::{AlertText, Markup, to_short_line};
 pub use tracker::{AlertTracker, ClockReading, Delivery, NodeChecks};
 
 use crate::Problem;

@@ -2,7 +2,7 @@
 
 use crate::world::{HOUR, World, at};
 use std::time::Duration;
-use swarm_health::{AlertTracker, ClockReading, Message, NodeChecks};
+use swarm_health::{AlertTracker, ClockReading, Markup, Message, NodeChecks};
 use swarm_state::{AlertSettings, Object};
 use swarm_types::{
     AlertChannelId, Availability, NodeState, TaskState,
@@ -58,7 +58,8 @@ impl Leader {
             };
             let problems = self.world.problems(&self.world.admin(), self.seconds);
             for delivery in self.tracker.plan(&self.world.state, problems, checks, clock) {
-                let title = Message::new(None, None, delivery.alerts).title;
+                let title =
+                    Message::new(None, None, delivery.alerts).title.render(Markup::Plain, 200);
                 messages.push(format!("{} {title}", self.seconds));
                 self.tracker.record_result(&self.channel, self.delivery_result.clone(), clock);
             }

@@ -3,7 +3,7 @@
 use crate::world::{World, replicas};
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
-use swarm_health::{AlertTracker, ClockReading, Message, NodeChecks, describe_alerts};
+use swarm_health::{AlertTracker, ClockReading, Markup, Message, NodeChecks, describe_alerts};
 use swarm_state::{AlertChannel, AlertLog, AlertSettings, Change, Key, Object};
 use swarm_types::{
     Actor, AlertChannelId, Availability, Finding, NodeState, REBOOT_LABEL,
@@ -105,7 +105,8 @@ impl Leader {
             let result =
                 if channel.name == self.failing { Err("refused".to_owned()) } else { Ok(()) };
             titles.extend(result.is_ok().then(|| {
-                format!("{} < {}", channel.name, Message::new(None, None, delivery.alerts).title)
+                let title = Message::new(None, None, delivery.alerts).title;
+                format!("{} < {}", channel.name, title.render(Markup::Plain, 200))
             }));
             if !self.loses_responses {
                 self.tracker.record_result(channel, result, clock);
