@@ -3,6 +3,13 @@
 //! openraft sends a follower one heartbeat at a time. The client repeats it while it is pending, so
 //! that distance causes no election. It never repeats pending entries, because the copies would
 //! congest a slow link.
+//!
+//! openraft cancels no request at the TTLs of `RPCOption`, and allows an append only one heartbeat
+//! interval. So the calls have timeouts of their own. A snapshot has none: the pings of the
+//! connection end it if the follower is gone.
+//!
+//! The client has no `pre_vote`, and openraft's default grants without asking. Never set
+//! `enable_pre_vote`, or call `elect(true)`.
 
 use super::pipeline;
 use crate::{
@@ -231,7 +238,8 @@ fn require_possible<A: ResponseVote>(
 }
 
 /// Whether the peer is unreachable, has another Raft id, rejects this member, is starting, or has a
-/// full disk. Other errors, such as a broken connection, are retried at once.
+/// full disk. openraft retries other errors, such as a broken connection, ten times at once before
+/// it backs off too.
 fn must_back_off(error: &RpcError) -> bool {
     const WAIT: [StatusCode; 4] = [
         StatusCode::GONE,
@@ -317,7 +325,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 
     /// A demoted leader asks for this. Release 0.1.0 has no such message, so the followers elect
-    /// its successor after their timeout.
+    /// its successor after their timeout. openraft only logs the result.
     async fn transfer_leader(
         &mut self,
         _request: TransferLeaderRequest<TypeConfig>,
