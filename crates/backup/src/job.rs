@@ -50,6 +50,9 @@ pub(crate) fn run_job(
         Operation::Measure => outcome.stored_bytes = OpenRepository::measure(&location)?,
         Operation::RemoveIfEmpty => open()?.remove_if_empty()?,
         Operation::Verify(part) => verify_repository(&open()?, part, report)?,
+        Operation::InspectDeletions => {
+            outcome.keeps_deleted_data = OpenRepository::keeps_deleted_data(&location)?
+        }
     }
 
     Ok(outcome)

@@ -75,6 +75,9 @@ pub enum Operation {
     /// Checks that each snapshot is complete, and reads the data back. `(n, parts)` reads only part
     /// `n % parts` of the data.
     Verify(Option<(u32, u32)>),
+    /// Reports whether deleted data takes space for ever. Fails if the target does not reveal that.
+    /// Needs no repository.
+    InspectDeletions,
 }
 
 /// What the node may do in the repository.
@@ -206,6 +209,9 @@ pub struct Report {
     /// The result of [`Operation::Survey`].
     #[serde(default)]
     pub survey: TargetSurvey,
+    /// The result of [`Operation::InspectDeletions`].
+    #[serde(default)]
+    pub keeps_deleted_data: bool,
 }
 
 impl Report {

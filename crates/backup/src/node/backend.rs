@@ -73,6 +73,8 @@ impl ReadBackend for ServerBackend {
 
 impl WriteBackend for ServerBackend {
     /// Drops the configuration, the index and the snapshot, because the server writes its own.
+    ///
+    /// The third argument is `cacheable`, which `rustic_core` sets for exactly the packs of trees.
     fn write_bytes(
         &self,
         kind: FileType,

@@ -89,7 +89,8 @@ impl ReadSource for Source {
     }
 
     fn entries(&self) -> Self::Iter {
-        // With a random value in it, the listing does not have the ID of a chunk.
+        // `rustic_core` packs each ID once, whatever its type. With a random value in it, the
+        // listing does not have the ID of a chunk.
         let metadata = Metadata { inode: rand::random(), ..Metadata::default() };
         let node = Node::new_node("stream".as_ref(), NodeType::File, metadata);
 

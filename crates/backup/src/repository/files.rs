@@ -48,6 +48,8 @@ pub(crate) struct OpenRepository {
     /// Each write goes through [`Self::writable_store`].
     pub(super) store: Box<dyn Store>,
     pub(super) owner_checked_at: Cell<Option<Instant>>,
+    /// Tells a target that refuses a read from a damaged file. Both errors are refusals.
+    pub(super) has_failed_read: Cell<bool>,
 }
 
 pub(crate) fn new_config() -> ConfigFile {
@@ -89,6 +91,10 @@ impl OpenRepository {
     pub(crate) fn list_snapshot_ids(location: &Repository) -> Result<BTreeSet<String>> {
         let snapshots = Self::connect(location)?.list(Folder::Snapshots)?;
         Ok(snapshots.keys().map(|id| id.to_hex().to_string()).collect())
+    }
+
+    pub(crate) fn keeps_deleted_data(location: &Repository) -> Result<bool> {
+        Self::connect(location)?.store.keeps_deleted_data()
     }
 
     /// Fails for an empty mount point, which would look like a missing repository.
@@ -150,6 +156,7 @@ impl OpenRepository {
             location: location.clone(),
             store,
             owner_checked_at: Cell::new(None),
+            has_failed_read: Cell::new(false),
         }
     }
 
@@ -210,7 +217,8 @@ impl OpenRepository {
         id: Id,
         range: Option<Range<u64>>,
     ) -> Result<Option<Bytes>> {
-        self.store.read(&self.path_of(folder, id), range)
+        let outcome = self.store.read(&self.path_of(folder, id), range);
+        outcome.inspect_err(|_| self.has_failed_read.set(true))
     }
 
     /// Returns `None` for a file that is missing or does not match its name.

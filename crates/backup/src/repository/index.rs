@@ -133,7 +133,7 @@ impl Index {
         match roots.iter().try_for_each(|root| scan.add_root(*root).map(drop)) {
             Ok(()) => Ok(true),
             // The caller's own scan reports the damage that remains.
-            Err(VolumeError::Refused(_)) => Ok(false),
+            Err(VolumeError::Refused(_)) if !repository.has_failed_read.get() => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -1,8 +1,11 @@
-//! Stores objects in S3. It uses only GET, PUT, DELETE and listings, which each service has.
+//! Stores objects in S3. It needs only GET, PUT, DELETE and listings, which each service has.
 
 use super::{
+    documents::root_cause,
     objects::{Store, check_object_bytes, check_object_count},
+    settings::SettingsReader,
     statuses::CorrectingConnector,
+    versions,
 };
 use crate::error::{Result, refused};
 use bytes::Bytes;
@@ -11,12 +14,12 @@ use object_store::{
     BackoffConfig, Certificate, ClientOptions, Error, GetOptions, GetResult, ObjectStore as _,
     ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder, Checksum},
+    list::{PaginatedListOptions, PaginatedListStore as _},
     path::Path,
 };
 use std::{
     cell::{Cell, OnceCell},
     io,
-    iter::successors,
     ops::Range,
     time::Duration,
 };
@@ -30,8 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(240);
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// With the pauses between them, the retries outlast an outage of about ten seconds.
 const RETRIES_MAX: usize = 8;
-/// A proxy may respond with a whole page.
-const CAUSE_CHARACTERS_MAX: usize = 300;
+const DEFAULT_REGION: &str = "us-east-1";
 
 pub(crate) struct Bucket {
     /// Its uploads carry a checksum, which Amazon demands for a bucket with Object Lock.
@@ -39,6 +41,7 @@ pub(crate) struct Bucket {
     /// Set once the service has refused that checksum. The signature still covers the contents.
     client_without_checksums: OnceCell<AmazonS3>,
     builder: AmazonS3Builder,
+    settings: SettingsReader,
     runtime: Runtime,
     url: String,
     prefix: String,
@@ -57,6 +60,8 @@ impl Bucket {
             .with_no_system_certificates(is_plain_http)
             .with_timeout(REQUEST_TIMEOUT);
         let roots = Certificate::from_pem_bundle(target.ca_bundle.as_bytes()).map_err(invalid)?;
+        let options = roots.into_iter().fold(options, ClientOptions::with_root_certificate);
+        let region = if target.region.is_empty() { DEFAULT_REGION } else { &target.region };
         let backoff = BackoffConfig {
             init_backoff: Duration::from_millis(500),
             max_backoff: Duration::from_secs(2),
@@ -65,9 +70,8 @@ impl Bucket {
 
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(name)
-            .with_client_options(
-                roots.into_iter().fold(options, ClientOptions::with_root_certificate),
-            )
+            .with_region(region)
+            .with_client_options(options.clone())
             .with_retry(RetryConfig {
                 backoff,
                 max_retries: RETRIES_MAX,
@@ -76,14 +80,15 @@ impl Bucket {
             .with_http_connector(CorrectingConnector)
             .with_disable_bulk_delete(true);
 
-        if !target.endpoint.is_empty() {
+        let endpoint = if target.endpoint.is_empty() {
+            format!("https://s3.{region}.amazonaws.com")
+        } else {
             let endpoint = url::Url::parse(&target.endpoint)
                 .map_err(|error| refused(format!("the S3 endpoint is invalid: {error}")))?;
-            builder = builder.with_endpoint(endpoint.as_str().trim_end_matches('/'));
-        }
-        if !target.region.is_empty() {
-            builder = builder.with_region(&target.region);
-        }
+            endpoint.as_str().trim_end_matches('/').to_owned()
+        };
+        builder = builder.with_endpoint(&endpoint);
+
         if !target.access_key_id.is_empty() {
             builder = builder
                 .with_access_key_id(&target.access_key_id)
@@ -99,6 +104,11 @@ impl Bucket {
             client: client.map_err(invalid)?,
             client_without_checksums: OnceCell::new(),
             builder,
+            settings: SettingsReader {
+                bucket_url: format!("{endpoint}/{name}"),
+                region: region.to_owned(),
+                options,
+            },
             runtime: Builder::new_current_thread().enable_all().build()?,
             url: target.url.clone(),
             prefix: prefix.to_owned(),
@@ -119,6 +129,26 @@ impl Bucket {
             }
             outcome => outcome.map(drop),
         }
+    }
+
+    /// Succeeds if the service confirms that the object is missing. The status 404 alone does not,
+    /// because a proxy also sends it while the service restarts.
+    async fn confirm_absence(&self, path: &Path, error: Error) -> object_store::Result<()> {
+        let cause = root_cause(&error);
+        if cause.ends_with("(NoSuchKey)") {
+            return Ok(());
+        }
+        if cause.contains("NoSuchBucket") {
+            return Err(error);
+        }
+
+        // A proxy may also replace the service's error with a page of its own.
+        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+        let page = self.client.list_paginated(Some(path.as_ref()), options).await?;
+        if page.result.objects.iter().any(|object| object.location == *path) {
+            return Err(Error::Generic { store: "S3", source: error.into() });
+        }
+        Ok(())
     }
 
     fn request<T>(
@@ -153,7 +183,9 @@ impl Store for Bucket {
         let options = GetOptions::new().with_range(range);
         let outcome = self.request("read from", path, async |path| {
             match self.client.get_opts(path, options).await {
-                Err(error) if is_missing_object(&error) => Ok(None),
+                Err(error @ Error::NotFound { .. }) => {
+                    self.confirm_absence(path, error).await.map(|()| None)
+                }
                 response => read_body(response?).await.map(Some),
             }
         })?;
@@ -187,9 +219,15 @@ impl Store for Bucket {
 
     fn remove(&self, path: &str) -> Result {
         self.request("delete from", path, async |path| match self.client.delete(path).await {
-            Err(error) if is_missing_object(&error) => Ok(()),
+            Err(error @ Error::NotFound { .. }) => self.confirm_absence(path, error).await,
             outcome => outcome,
         })
+    }
+
+    fn keeps_deleted_data(&self) -> Result<bool> {
+        let versioning = self.runtime.block_on(self.settings.read_versioning(&self.client));
+        let read_lifecycle = || self.runtime.block_on(self.settings.read_lifecycle(&self.client));
+        versions::keeps_deleted_data(&self.prefix, versioning, read_lifecycle)
     }
 }
 
@@ -217,25 +255,4 @@ fn is_unsupported_checksum(error: &Error) -> bool {
     ["(NotImplemented)", "(InvalidArgument)", "(InvalidRequest)"]
         .iter()
         .any(|code| cause.ends_with(code))
-}
-
-fn is_missing_object(error: &Error) -> bool {
-    matches!(error, Error::NotFound { .. }) && !root_cause(error).contains("NoSuchBucket")
-}
-
-/// Takes only the code and the message from a response, because the rest may quote the request with
-/// its session token.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let text = successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let summary = element("Code")
-        .map(|code| format!("{} ({code})", element("Message").unwrap_or("the request failed")));
-
-    summary
-        .as_ref()
-        .unwrap_or(&text)
-        .chars()
-        .filter(|character| !character.is_control())
-        .take(CAUSE_CHARACTERS_MAX)
-        .collect()
 }

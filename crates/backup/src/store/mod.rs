@@ -2,9 +2,12 @@
 
 mod bucket;
 mod directory;
+mod documents;
 mod objects;
 mod probe;
+mod settings;
 mod statuses;
+mod versions;
 
 pub(crate) use bucket::Bucket;
 pub(crate) use directory::Directory;

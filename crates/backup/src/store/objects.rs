@@ -3,6 +3,10 @@
 use crate::error::Result;
 use bytes::Bytes;
 use std::{io, ops::Range};
+use swarm_backup_job::STATE_REPOSITORY;
+
+/// Each object lies below one of these. The policy or a rule of a bucket may cover only some.
+pub(super) const TOP_FOLDERS: [&str; 4] = [STATE_REPOSITORY, "images", "volumes", "binds"];
 
 /// The largest object is a pack of 8 MiB that ends with a listing of 128 MiB. A store refuses to
 /// read more.
@@ -10,7 +14,11 @@ const OBJECT_BYTES_MAX: u64 = 160 << 20;
 /// As many packs hold 80 TB, and their list takes 1 GB of memory. A store refuses to list more.
 const LISTED_OBJECTS_MAX: usize = 10_000_000;
 
-/// Paths are relative to the target. A new kind of request also needs its step in `probe.rs`.
+/// Paths are relative to the target. A new kind of request that backups need also needs its step in
+/// `probe.rs`.
+///
+/// A missing object and an empty list are statements of the target. A request without such a
+/// statement fails, because a cleanup deletes the data of each snapshot that it does not see.
 pub(crate) trait Store {
     /// Returns `None` for a missing object.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
@@ -33,6 +41,11 @@ pub(crate) trait Store {
     /// bucket has no known size.
     fn require_room_for_state(&self, _bytes: u64) -> Result {
         Ok(())
+    }
+
+    /// Whether a removed object takes space for ever. Fails if the target does not reveal that.
+    fn keeps_deleted_data(&self) -> Result<bool> {
+        Ok(false)
     }
 
     /// Removes what interrupted writes have left below `folder`.

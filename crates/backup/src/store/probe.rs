@@ -3,7 +3,7 @@
 //! For example, a proxy before the bucket drops the header `Range`. `swarm backup enable` then
 //! fails, and not the backup of the next night.
 
-use super::objects::Store;
+use super::objects::{Store, TOP_FOLDERS};
 use crate::error::{Result, refused};
 use bytes::Bytes;
 use std::ops::Range;
@@ -16,15 +16,13 @@ const LARGE_OBJECT_BYTES: usize = (1 << 20) + 1;
 /// Has neither the first byte nor the last one.
 const RANGE: Range<usize> = 3..11;
 const SMALL_OBJECT: &[u8] = b"a probe of `swarm backup enable`\n";
-/// The policy of a bucket may cover only some of them.
-const OTHER_FOLDERS: [&str; 3] = ["images", "volumes", "binds"];
 
 /// Leaves no object, unless the target refuses the deletion.
 pub(crate) fn probe_target(store: &dyn Store, location: BackupLocation<'_>) -> Result {
     probe_folder(store, STATE_REPOSITORY, vec![0; LARGE_OBJECT_BYTES].into())?;
 
     if let BackupLocation::Bucket { .. } = location {
-        for folder in OTHER_FOLDERS {
+        for folder in TOP_FOLDERS.into_iter().filter(|folder| *folder != STATE_REPOSITORY) {
             probe_folder(store, folder, Bytes::from_static(b"\n"))?;
         }
     }

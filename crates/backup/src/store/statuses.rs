@@ -1,14 +1,15 @@
 //! Corrects the statuses of S3 services before `object_store` judges them.
 //!
 //! For example, `rclone serve s3` responds to a range with the right bytes and the right
-//! `Content-Range`, but with 200 in place of 206.
+//! `Content-Range`, but with 200 in place of 206. A listing that is none becomes an error.
 
+use super::documents::check_listing_page;
 use http::{StatusCode, header::CONTENT_RANGE};
 use object_store::{
     ClientOptions,
     client::{
-        HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
-        ReqwestConnector,
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+        HttpService, ReqwestConnector,
     },
 };
 
@@ -28,7 +29,16 @@ struct CorrectingClient(HttpClient);
 #[async_trait::async_trait]
 impl HttpService for CorrectingClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let mut response = self.0.execute(request).await?;
+
+        if is_listing && response.status().is_success() {
+            let (head, body) = response.into_parts();
+            let page = body.bytes().await?;
+            check_listing_page(&page)
+                .map_err(|error| HttpError::new(HttpErrorKind::Decode, error))?;
+            return Ok(HttpResponse::from_parts(head, page.into()));
+        }
 
         let has_range = response.headers().contains_key(CONTENT_RANGE);
         *response.status_mut() = match response.status() {

@@ -1,15 +1,23 @@
 //! Tests that an S3 service with a quirk either fails the probe, or serves backups and restores.
 
+mod outages;
+mod versions;
+
 use super::*;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
+    sync::Arc,
 };
+
+const PROXY_PAGE: &str = "<html><body>No service is available.</body></html>";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Quirk {
     RangeWithStatus200,
+    HidesErrorCodes,
     DemandsChecksum,
     RefusesChecksum,
     IgnoresRange,
@@ -20,9 +28,13 @@ enum Quirk {
 }
 
 struct FakeService {
-    quirk: Quirk,
+    quirk: Option<Quirk>,
     objects: BTreeMap<String, Vec<u8>>,
+    script: Script,
 }
+
+/// Each entry replaces the response to one request whose URL contains the text.
+type Script = Arc<Mutex<Vec<(&'static str, Response)>>>;
 
 /// The status, further header lines, and the body.
 type Response = (u16, String, Vec<u8>);
@@ -56,6 +68,11 @@ impl FakeService {
         headers: &BTreeMap<&str, &str>,
         body: Vec<u8>,
     ) -> Response {
+        let position = self.script.lock().iter().position(|(text, _)| url.as_str().contains(text));
+        if let Some(position) = position {
+            return self.script.lock().remove(position).1;
+        }
+
         if let Some((_, prefix)) = url.query_pairs().find(|(name, _)| name == "prefix") {
             return self.list(&prefix);
         }
@@ -63,14 +80,20 @@ impl FakeService {
         let key = url.path().trim_start_matches("/bucket/");
         let has_checksum = headers.contains_key("x-amz-checksum-sha256");
         match (method, self.quirk) {
-            (_, Quirk::DeniesVolumes) if key.starts_with("volumes/") => {
+            (_, Some(Quirk::DeniesVolumes)) if key.starts_with("volumes/") => {
                 return fail(403, "AccessDenied");
             }
-            ("PUT", Quirk::DemandsChecksum) if !has_checksum => return fail(400, "InvalidRequest"),
-            ("PUT", Quirk::RefusesChecksum) if has_checksum => return fail(501, "NotImplemented"),
-            ("PUT", Quirk::LimitsUploads) if body.len() > 1 << 20 => return fail(413, "TooLarge"),
+            ("PUT", Some(Quirk::DemandsChecksum)) if !has_checksum => {
+                return fail(400, "InvalidRequest");
+            }
+            ("PUT", Some(Quirk::RefusesChecksum)) if has_checksum => {
+                return fail(501, "NotImplemented");
+            }
+            ("PUT", Some(Quirk::LimitsUploads)) if body.len() > 1 << 20 => {
+                return fail(413, "TooLarge");
+            }
             ("PUT", _) => drop(self.objects.insert(key.to_owned(), body)),
-            ("DELETE", Quirk::IgnoresDeletion) => {}
+            ("DELETE", Some(Quirk::IgnoresDeletion)) => {}
             ("DELETE", _) => drop(self.objects.remove(key)),
             _ => return self.read(key, headers.get("range").copied()),
         }
@@ -78,15 +101,21 @@ impl FakeService {
     }
 
     fn read(&self, key: &str, range: Option<&str>) -> Response {
-        let Some(data) = self.objects.get(key) else { return fail(404, "NoSuchKey") };
+        let data = match (self.objects.get(key), self.quirk) {
+            (Some(data), _) => data,
+            (None, Some(Quirk::HidesErrorCodes)) => return respond_with(404, PROXY_PAGE),
+            (None, _) => return fail(404, "NoSuchKey"),
+        };
         let bounds = match (range, self.quirk) {
-            (None, _) | (_, Quirk::IgnoresRange) => return (200, String::new(), data.clone()),
+            (None, _) | (_, Some(Quirk::IgnoresRange)) => {
+                return (200, String::new(), data.clone());
+            }
             (Some(range), _) => range.trim_start_matches("bytes="),
         };
 
         let (first, last) = bounds.split_once('-').unwrap();
         let part = data[first.parse::<usize>().unwrap()..=last.parse().unwrap()].to_vec();
-        let status = if self.quirk == Quirk::RangeWithStatus200 { 200 } else { 206 };
+        let status = if self.quirk == Some(Quirk::RangeWithStatus200) { 200 } else { 206 };
         (status, format!("Content-Range: bytes {bounds}/{}\r\n", data.len()), part)
     }
 
@@ -95,7 +124,7 @@ impl FakeService {
 
         let mut xml = String::new();
         for (key, data) in &self.objects {
-            if key.starts_with(prefix) && self.quirk != Quirk::ListsNothing {
+            if key.starts_with(prefix) && self.quirk != Some(Quirk::ListsNothing) {
                 xml += &format!(
                     "<Contents><Key>{key}</Key><Size>{}</Size>{TIME}</Contents>",
                     data.len()
@@ -110,13 +139,21 @@ fn fail(status: u16, code: &str) -> Response {
     (status, String::new(), format!("<Error><Code>{code}</Code></Error>").into())
 }
 
+fn respond_with(status: u16, body: &str) -> Response {
+    (status, String::new(), body.into())
+}
+
 fn with_service(quirk: Quirk, test: impl FnOnce(&Fixture)) {
+    with_script(Some(quirk), |fixture, _| test(fixture));
+}
+
+fn with_script(quirk: Option<Quirk>, test: impl FnOnce(&mut Fixture, &Script)) {
+    let script = Script::default();
+    let mut service = FakeService { quirk, objects: BTreeMap::new(), script: script.clone() };
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let server = std::thread::spawn(move || {
-        let mut service = FakeService { quirk, objects: BTreeMap::new() };
-        while service.serve(&listener.accept().unwrap().0).is_some() {}
-    });
+    let server =
+        std::thread::spawn(move || while service.serve(&listener.accept().unwrap().0).is_some() {});
 
     let mut fixture = Fixture::new();
     fixture.location.path = STATE_REPOSITORY.to_owned();
@@ -127,7 +164,7 @@ fn with_service(quirk: Quirk, test: impl FnOnce(&Fixture)) {
         secret_access_key: "secret".to_owned(),
         ..BackupTarget::default()
     };
-    test(&fixture);
+    test(&mut fixture, &script);
 
     drop(TcpStream::connect(address).unwrap());
     server.join().unwrap();
@@ -135,7 +172,12 @@ fn with_service(quirk: Quirk, test: impl FnOnce(&Fixture)) {
 
 #[test]
 fn a_service_that_passes_the_probe_serves_a_backup_and_a_restore() {
-    for quirk in [Quirk::RangeWithStatus200, Quirk::DemandsChecksum, Quirk::RefusesChecksum] {
+    for quirk in [
+        Quirk::RangeWithStatus200,
+        Quirk::HidesErrorCodes,
+        Quirk::DemandsChecksum,
+        Quirk::RefusesChecksum,
+    ] {
         with_service(quirk, |fixture| {
             fixture.run(Operation::Prepare).unwrap();
 
