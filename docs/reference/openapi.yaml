@@ -3293,6 +3293,11 @@ components:
       type: object
     BackupSettingsStatus:
       properties:
+        DeletedData:
+          anyOf:
+          - $ref: '#/components/schemas/Finding'
+          - type: 'null'
+          description: A warning if deleted backups still take space in the bucket, and a note if the leader cannot tell. Null otherwise, and for a client of named stacks.
         Keep:
           type: string
         MinAge:
@@ -3338,6 +3343,7 @@ components:
       - NextRunAt
       - Owner
       - RestoredFrom
+      - DeletedData
       type: object
     BackupShare:
       description: What the backups of a stack take in the target.

@@ -10,12 +10,12 @@ use crate::times::to_seconds_text;
 use std::time::{Duration, SystemTime};
 use swarm_client::paths;
 use swarm_template::{Formats, Header, Row, human};
-use swarm_types::Timestamp;
 use swarm_types::backups::status::{
     BackupListing, BackupSettingsStatus, BackupSnapshotStatus, BackupSourceStatus,
     BackupTargetOwner,
 };
 use swarm_types::schedule::format_duration;
+use swarm_types::{Finding, Timestamp};
 
 const SOURCE_FORMATS: Formats = Formats {
     table: "table {{.Name}}\t{{.Kind}}\t{{.Node}}\t{{.LastBackup}}\t{{.Size}}\t{{.Snapshots}}\t\
@@ -71,9 +71,18 @@ pub(super) async fn run(
 
     print_rows(&SOURCE_FORMATS, format, false, &header, sources.iter().map(to_source_row))?;
     if format == "table" {
+        let deleted_data = settings.as_ref().and_then(|settings| settings.deleted_data.clone());
         warn(&describe_settings(settings));
+        warn_of_deleted_data(deleted_data);
     }
     Ok(())
+}
+
+pub(super) fn warn_of_deleted_data(finding: Option<Finding>) {
+    if let Some(finding) = finding {
+        let level = if finding.is_note() { "NOTE" } else { "WARNING" };
+        warn(&format!("{level}: {}. {}.", finding.message, finding.advice));
+    }
 }
 
 fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {

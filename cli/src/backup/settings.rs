@@ -1,6 +1,7 @@
 //! `backup enable` and `backup disable`.
 
 use super::key_file::{ensure_key_file, read_key};
+use super::list::warn_of_deleted_data;
 use super::target::resolve_target;
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, values};
@@ -77,7 +78,7 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
              this file uses it."
         ));
     }
-    let BackupSettingsStatus { url, next_run_at, min_age, .. } = response?;
+    let BackupSettingsStatus { url, next_run_at, min_age, deleted_data, .. } = response?;
 
     if is_new_key {
         print_line(&format!(
@@ -91,6 +92,7 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
              Repeat the command with lasting ones.",
         );
     }
+    warn_of_deleted_data(deleted_data);
     if request.min_age.is_some() && min_age.is_none() {
         return Err(
             "the backups are enabled, but the leader does not know --min-age: upgrade all \

@@ -94,6 +94,7 @@ impl Dependencies {
             backups::Backups::new(Arc::clone(&it.backup_runner), it.status.backup_progress.clone())
         });
         start.run(|it, _| backups::ownership::TargetWatch::new(Arc::clone(&it.backup_runner)));
+        start.run(|it, _| backups::deletions::DeletionWatch::new(Arc::clone(&it.backup_runner)));
         start.run(|it, _| hints::Hints::new(it.hint_sender.clone()));
         start.run(|it, term| {
             alerts::Alerts::new(it.problems.clone(), Arc::clone(&it.alert_sender), term)

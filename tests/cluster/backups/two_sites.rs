@@ -9,6 +9,7 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const TARGET: &str = "s3://bucket/prod --key-file prod.key";
 const CHECKS: &[Check<ClusterWithBucket>] = &[
+    ("a bucket with versions is a problem until it has a rule", versions_need_a_rule),
     ("the old site stops its backups, and both report it", the_old_site_stops),
     ("the next restore has the new rows, and --at the old ones", restores_choose_their_state),
     ("only --take-over returns the bucket to the old site", the_old_site_takes_over),
@@ -18,6 +19,9 @@ const CHECKS: &[Check<ClusterWithBucket>] = &[
 pub(super) fn scenario() -> Scenario {
     // The last check needs Object Lock, which only the MinIO of `make test-long` has.
     let checks = if find_minio().is_some() { CHECKS } else { &CHECKS[..CHECKS.len() - 1] };
+    // The first one needs versions, which Garage and rclone lack.
+    let has_versions = find_minio().is_some() || std::env::var_os("SWARM_S3_SERVER").is_none();
+    let checks = if has_versions { checks } else { &checks[1..] };
     Scenario::new("two sites with one bucket", CheckOrder::Sequence, set_up, checks)
 }
 
@@ -73,6 +77,46 @@ fn expect_doctor(site: &ClusterWithBucket, host: u8, text: &str) -> Result<()> {
         ensure!(output.stdout.contains(text), "{output}");
         Ok(())
     })
+}
+
+/// Follows "Buckets with versions" of `docs/reference/backups.md`.
+fn versions_need_a_rule(site: &ClusterWithBucket) -> Result<()> {
+    const VERSIONING: &str =
+        "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>swarm</ID><Status>Enabled</Status>\
+        <Filter><Prefix>prod/</Prefix></Filter><NoncurrentVersionExpiration>\
+        <NoncurrentDays>30</NoncurrentDays></NoncurrentVersionExpiration></Rule>\
+        </LifecycleConfiguration>";
+    let enable = format!("swarm backup enable {TARGET}");
+    let commands = [enable.as_str(), "swarm backup ls", "swarm doctor || true"];
+
+    for (setting, document, is_problem) in
+        [("versioning", VERSIONING, true), ("lifecycle", LIFECYCLE, false)]
+    {
+        configure_bucket(site, setting, document)?;
+
+        for command in commands {
+            let output = site.shell(1, &format!("exec 2>&1; {command}"))?.ok()?;
+            let has_remedy = output.contains("lifecycle rule for the prefix");
+            ensure!(has_remedy == is_problem, "after the {setting}, `{command}` says: {output}");
+        }
+    }
+    Ok(())
+}
+
+fn configure_bucket(site: &ClusterWithBucket, setting: &str, document: &str) -> Result<()> {
+    let script = format!(
+        r#"value() {{ sed -n "s/^$1 = //p" .aws/config .aws/credentials; }}
+        printf %s '{document}' >setting.xml
+        curl --silent --show-error --fail --request PUT --data-binary @setting.xml \
+            --aws-sigv4 "aws:amz:$(value region):s3" \
+            --user "$(value aws_access_key_id):$(value aws_secret_access_key)" \
+            --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
+            --header 'Content-Type: application/xml' \
+            --header "Content-MD5: $(openssl md5 -binary setting.xml | base64)" \
+            "$(value endpoint_url)/bucket?{setting}=""#
+    );
+    site.shell(1, &script)?.ok().map(drop)
 }
 
 fn the_old_site_stops(site: &ClusterWithBucket) -> Result<()> {

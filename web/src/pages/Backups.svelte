@@ -46,6 +46,10 @@
     <Prose text="The cluster takes no backups. Its admin starts them with `swarm backup enable URL --key-file FILE`." />
   </p>
 {/if}
+{#if settings?.DeletedData}
+  {@const { Severity, Message, Advice } = settings.DeletedData}
+  <p class={Severity === "ok" ? "muted" : "notice warn"}><Prose text={`${capitalize(Message)}. ${Advice}.`} /></p>
+{/if}
 {#if settings}
   <BackupRuns />
   <VolumeMoves onlyRestores />

@@ -2,7 +2,7 @@
 
 use crate::backups::{BackupKey, BackupTarget, epochs::RestoredState};
 use crate::{
-    BackupRunId, BackupSourceId, NodeId, Timestamp, backups::policy::Retention,
+    BackupRunId, BackupSourceId, Finding, NodeId, Timestamp, backups::policy::Retention,
     text_enum::text_enum,
 };
 use schemars::JsonSchema;
@@ -65,6 +65,9 @@ pub struct BackupSettingsStatus {
     pub owner: Option<BackupTargetOwner>,
     /// Null unless `swarm restore URL` has started the swarm.
     pub restored_from: Option<RestoredState>,
+    /// A warning if deleted backups still take space in the bucket, and a note if the leader cannot
+    /// tell. Null otherwise, and for a client of named stacks.
+    pub deleted_data: Option<Finding>,
 }
 
 text_enum! {

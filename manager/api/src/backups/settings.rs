@@ -12,10 +12,11 @@ use swarm_admission::{
 };
 use swarm_backup_job::{Operation, Report};
 use swarm_health::describe_backup_settings;
-use swarm_nodes::streams::backups::{BackupRunner as _, RepositoryOrder};
+use swarm_nodes::streams::backups::{BackupRunner as _, RepositoryOrder, observe_deletion_effect};
 use swarm_planner::backups::{self, BackupError, OwnershipDecision};
 use swarm_state::{
-    BackupSettings, Change, ExternalEffect, Guard, Key, State, Table, TargetOwnership,
+    BackupSettings, Change, DeletionEffect, ExternalEffect, Guard, Key, State, Table,
+    TargetOwnership,
 };
 use swarm_types::{
     Version,
@@ -41,15 +42,19 @@ pub(crate) async fn enable(context: &Context, request: &ApiRequest) -> ApiResult
     let settings = complete_settings(&view.state, &body);
     backups::enable(&view.state, settings.clone(), &[], crate::now())?;
 
-    let preparation =
-        tokio::time::timeout(TARGET_TIMEOUT, prepare_target(context, request, &body, &settings));
-    let target = preparation.await.map_err(|_| {
+    // The look-up runs beside the preparation, so that it takes none of its time.
+    let (preparation, deletion_effect) = tokio::join!(
+        tokio::time::timeout(TARGET_TIMEOUT, prepare_target(context, request, &body, &settings)),
+        observe_deletion_effect(streams(context)?, &settings),
+    );
+    let mut target = preparation.map_err(|_| {
         let message = format!(
             "the leader got no response from {} within {TARGET_TIMEOUT:?}",
             body.target.url
         );
         ApiError::with_status(StatusCode::BAD_GATEWAY, message)
     })??;
+    target.deletion_effect = Some(deletion_effect);
 
     let status =
         commit(&context.committer, request, |view| plan_enable(view, &body, &target)).await?;
@@ -77,6 +82,7 @@ fn complete_settings(state: &State, body: &BackupEnableRequest) -> BackupSetting
             .unwrap_or(DEFAULT_MIN_AGE),
         enabled_at: Some(crate::now()),
         ownership: stored.map(|stored| stored.ownership.clone()).unwrap_or_default(),
+        deletion_effect: None,
     }
 }
 
@@ -86,6 +92,7 @@ pub(crate) struct PreparedTarget {
     /// The ids of the snapshots of the state.
     state_snapshots: Vec<String>,
     ownership: TargetOwnership,
+    deletion_effect: Option<DeletionEffect>,
 }
 
 /// Proves that the leader can use the target and that the key opens it, and claims it.
@@ -109,6 +116,7 @@ async fn prepare_target(
     let mut target = PreparedTarget {
         state_snapshots: survey.states.iter().map(|saved| saved.id.clone()).collect(),
         ownership: complete_settings(&view.state, body).ownership,
+        deletion_effect: None,
     };
     // A refused request must not take the target from its owner.
     plan_enable(&view, body, &target)?;
@@ -164,8 +172,11 @@ pub(crate) fn plan_enable(
     target: &PreparedTarget,
 ) -> ApiResult<WritePlan<BackupSettingsStatus>> {
     let state = &view.state;
-    let settings =
-        BackupSettings { ownership: target.ownership.clone(), ..complete_settings(state, body) };
+    let settings = BackupSettings {
+        ownership: target.ownership.clone(),
+        deletion_effect: target.deletion_effect,
+        ..complete_settings(state, body)
+    };
     let changes = backups::enable(state, settings.clone(), &target.state_snapshots, crate::now())?;
 
     let drops_snapshots = |change: &Change| match (change, change.key()) {

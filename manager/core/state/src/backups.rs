@@ -35,6 +35,20 @@ pub struct BackupSettings {
     pub enabled_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub ownership: TargetOwnership,
+    /// `None` until the leader has looked at this target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_effect: Option<DeletionEffect>,
+}
+
+/// What becomes of the data that a prune deletes in the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeletionEffect {
+    /// The space returns, at once or through a lifecycle rule.
+    FreesSpace,
+    /// The bucket has versions, and no rule removes them.
+    KeepsVersions,
+    /// The target has not revealed its settings.
+    Unknown,
 }
 
 /// What the leader has last learned about the swarms that use the target.

@@ -1,6 +1,7 @@
 //! Starts the runs of backups, executes their steps, and stores the results.
 
 pub(super) mod data_recovery;
+pub(super) mod deletions;
 mod orders;
 pub(super) mod ownership;
 

@@ -184,6 +184,10 @@ impl BackupRunner for SimulatedVolumes {
                 let survey = self.bucket.contents().survey.clone();
                 return Ok(Report { survey, ..Report::default() });
             }
+            // The leader would repeat a failed look-up only after the end of the simulation.
+            if let Operation::InspectDeletions = operation {
+                return Ok(Report::default());
+            }
 
             transfer().await?;
             let mut contents = self.bucket.contents();

@@ -33,6 +33,7 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
                 min_age: Duration::from_secs(10),
                 enabled_at: None,
                 ownership: Default::default(),
+                deletion_effect: None,
             };
             let changes = swarm_planner::backups::enable(
                 &store.state(),
@@ -69,7 +70,11 @@ pub(super) fn check_recovery(world: &mut World, volume: &str) -> Result<(), Stri
                 .sources()
                 .filter(|source| ["state", volume].contains(&source.name())),
         );
-        sources.len() == 2
+        let settings = world.newest.backups().settings();
+        let knows_deletions = settings.is_some_and(|settings| settings.deletion_effect.is_some());
+
+        knows_deletions
+            && sources.len() == 2
             && sources.iter().all(|source| {
                 let old = before.source(source.id).map(|old| old.snapshots.as_slice());
                 is_renewed(world, source, old.unwrap_or_default(), deadline)

@@ -221,6 +221,7 @@ impl Cluster {
             min_age: Duration::ZERO,
             enabled_at: None,
             ownership: Default::default(),
+            deletion_effect: None,
         };
         self.commit(backups::enable(&self.state, settings, &[], NOW).unwrap());
         let plan =

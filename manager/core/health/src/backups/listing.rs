@@ -1,6 +1,7 @@
 //! Lists the data that has backups, and the data that has none.
 
 use super::{
+    deletions::describe_deletions,
     faults::{explain_no_backups, find_faults, takes_backups},
     visibility::{name_data, name_source, shows_backup_source},
 };
@@ -131,6 +132,7 @@ pub fn describe_backup_settings(
         next_run_at: if is_scheduled { next_run_at(settings, now) } else { None },
         owner,
         restored_from: settings.ownership.restored_from,
+        deleted_data: describe_deletions(view, settings),
     }
 }
 

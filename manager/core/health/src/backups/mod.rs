@@ -1,12 +1,14 @@
 //! Describes the backups to a client. The lists, the runs, the problems and the metrics take a
 //! source's condition from `faults`.
 
+mod deletions;
 mod faults;
 mod listing;
 mod omissions;
 mod runs;
 mod visibility;
 
+pub(crate) use deletions::find_kept_versions;
 pub(crate) use faults::{BackupFault, find_faults, takes_backups};
 pub use listing::{check_missing_backups, describe_backup_settings, list_backups};
 pub(crate) use omissions::{IncompleteService, find_incomplete_services};

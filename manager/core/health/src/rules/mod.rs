@@ -65,6 +65,7 @@ const RULES: &[(&str, Rule)] = &[
     ("backup-schedule", Rule::Cluster(backup_files::check_last_file)),
     ("backup-slow", Rule::Cluster(backups::check_slow_steps)),
     ("backup-share", Rule::Cluster(backups::check_shares)),
+    ("backup-versions", Rule::Cluster(backups::check_versions)),
     ("alert", Rule::Cluster(alerts::check_channels)),
 ];
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_health::{SlowBackup, describe_backup_run, list_backups};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupRun, BackupRunKind, BackupSettings, BackupSnapshot,
-    BackupSource, BackupSubject, Cluster, DataLocation, Object,
+    BackupSource, BackupSubject, Cluster, DataLocation, DeletionEffect, Object,
 };
 use swarm_types::{
     BackupRunId, BackupSourceId, ClusterId, Driver, Mount, MountType, TaskState, Version,
@@ -25,6 +25,7 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
         min_age: Duration::ZERO,
         enabled_at: Some(START),
         ownership: Default::default(),
+        deletion_effect: None,
     };
     world.put(Object::BackupSettings(settings.into()));
 
@@ -262,4 +263,42 @@ fn a_run_warns_of_a_port_on_the_address_of_a_host() {
     let need = "a host with the address 10.0.0.5, or a change of the ports on it";
     assert_eq!(status.warnings, [format!("A restore of web needs {need}.")]);
     assert!(status.omissions.is_empty());
+}
+
+fn world_with_deletions(effect: DeletionEffect) -> World {
+    let mut world = world_with_source(|_| {});
+    let old = BackupSettings::clone(world.admin().state.backups().settings().unwrap());
+    let target = BackupTarget { url: "s3://bucket/prod".into(), ..Default::default() };
+    let settings = BackupSettings { target, deletion_effect: Some(effect), ..old };
+    world.put(Object::BackupSettings(settings.into()));
+    world
+}
+
+#[test]
+fn a_bucket_that_keeps_deleted_backups_is_a_problem_with_its_remedy() {
+    let world = world_with_deletions(DeletionEffect::KeepsVersions);
+
+    let [for_admin, for_viewer] = [world.admin(), world.viewer("shop")]
+        .map(|view| list_backups(&view, None, START).settings.unwrap().deleted_data);
+
+    assert_eq!(
+        world.report(HOUR),
+        "Warning backup-versions: The bucket of the backups never frees space"
+    );
+    assert!(for_admin.unwrap().advice.contains("lifecycle rule for the prefix `prod/`"));
+    assert_eq!(for_viewer, None);
+}
+
+#[test]
+fn a_bucket_with_unreadable_settings_is_only_a_note() {
+    for (effect, is_note) in
+        [(DeletionEffect::Unknown, Some(true)), (DeletionEffect::FreesSpace, None)]
+    {
+        let world = world_with_deletions(effect);
+
+        let finding = list_backups(&world.admin(), None, START).settings.unwrap().deleted_data;
+
+        assert_eq!(world.report(HOUR), "");
+        assert_eq!(finding.map(|finding| finding.is_note()), is_note);
+    }
 }

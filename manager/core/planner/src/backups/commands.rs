@@ -158,6 +158,8 @@ pub fn plan_after_restore(state: &State, target: BackupTarget, now: Timestamp) -
     let settings = state.backups().settings().map(|old| BackupSettings {
         target,
         enabled_at: Some(now),
+        // The target may be a copy of the one that the state knows.
+        deletion_effect: None,
         ..(**old).clone()
     });
     let runs = state

@@ -11,7 +11,7 @@
 //!
 //! `pauses` decides whose labels count for data that several stacks mount. `members` chooses the
 //! copy and the freeze for a service that replicates itself. `ownership` decides between
-//! the swarms that share a target.
+//! the swarms that share a target, and `deletions` records whether that target frees space.
 //!
 //! Invariants:
 //! - A run saves the state last, so that state names the snapshots of the run. A run that drags on
@@ -30,6 +30,7 @@
 mod bounds;
 mod commands;
 mod coverage;
+mod deletions;
 mod expiry;
 mod members;
 pub(crate) mod needs;
@@ -51,6 +52,7 @@ pub use commands::{
     plan_after_restore, request_run,
 };
 pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};
+pub use deletions::record_deletion_effect;
 pub use expiry::may_shorten_retention;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use ownership::{

@@ -4,12 +4,14 @@
 //! replace the nodes. `runner.rs` carries it out over volume streams, and `images/` saves the
 //! images that no registry has.
 
+mod deletions;
 pub(super) mod images;
 mod orders;
 mod restorer;
 mod runner;
 mod transfer;
 
+pub use deletions::observe_deletion_effect;
 pub use orders::{
     BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, ShareBudget,
     label_state_backup, write_state_backup,

@@ -1,5 +1,6 @@
 //! Tests what the backups cover, when they run, and that no failure costs an earlier snapshot.
 
+mod deletions;
 mod floor;
 mod ownership;
 mod replication;
@@ -42,6 +43,7 @@ pub(super) fn settings(url: &str, retention: &str) -> BackupSettings {
         min_age: Duration::ZERO,
         enabled_at: None,
         ownership: Default::default(),
+        deletion_effect: None,
     }
 }
 

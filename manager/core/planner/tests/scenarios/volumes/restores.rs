@@ -31,6 +31,7 @@ fn back_up_except(world: &mut World, failing: &str) {
             min_age: Duration::ZERO,
             enabled_at: None,
             ownership: Default::default(),
+            deletion_effect: None,
         };
         world.commit(
             Actor::Operator,

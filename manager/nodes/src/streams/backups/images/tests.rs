@@ -203,6 +203,7 @@ async fn empty_nodes_get_the_saved_image_and_do_not_push_it_out() {
         min_age: Default::default(),
         enabled_at: None,
         ownership: Default::default(),
+        deletion_effect: None,
     };
     let source = BackupSource {
         snapshots: vec![BackupSnapshot::default()],
