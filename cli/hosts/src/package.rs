@@ -204,3 +204,29 @@ impl StagedPackage {
         self.host.run_with(&script, &[], INSTALL_TIMEOUT).await.map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    /// Runs a step on a Fedora host whose package managers print their arguments.
+    fn run_on_fedora(step: &str) -> String {
+        let host = r#"has() { [ "$1" != apt-get ]; }
+            rpm() { echo rpm "$@"; }
+            dnf() { echo dnf "$@"; }"#;
+        let script = format!("{}\n{host}\n{step}", include_str!("scripts/install.sh"));
+
+        let output = Command::new("sh").args(["-euc", &script]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn only_the_file_of_the_operator_needs_no_signature() {
+        let of_operator = run_on_fedora("install_swarm swarm.rpm");
+        let of_distribution = run_on_fedora("install_programs nft dockerd");
+
+        assert!(of_operator.starts_with("rpm --upgrade --nosignature "), "{of_operator}");
+        assert_eq!(of_distribution, "dnf install --assumeyes nftables moby-engine\n");
+    }
+}

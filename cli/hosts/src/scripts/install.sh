@@ -68,7 +68,8 @@ install_swarm() {
 	case $1 in
 	# Only dpkg can replace a build whose agent has failed to start. Only apt can add a missing dependency.
 	*.deb) when_unlocked dpkg --force-confold --install "$1" || install_packages --reinstall --allow-downgrades "./$1" ;;
-	*.rpm) rpm --upgrade --replacepkgs --replacefiles --oldpackage "$1" ;;
+	# rpm 6 demands a signature by default, and the operator's file has none. rpm still checks its digests, and fetches no other package.
+	*.rpm) rpm --upgrade --nosignature --replacepkgs --replacefiles --oldpackage "$1" ;;
 	*) sh root/install.sh ;;
 	esac
 }
