@@ -15,6 +15,8 @@ use std::{
 use tokio::{process::Command, time::sleep};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// `ExecMainCode` of a process whose end systemd has not seen.
+const RUNNING: i32 = 0;
 /// `ExecMainCode` of a process that exited, as opposed to one that a signal killed.
 const EXITED: i32 = 1;
 
@@ -38,6 +40,8 @@ pub(super) enum UnitError {
     Run(#[source] io::Error),
     #[error("systemctl {command}: {reason}")]
     Refused { command: String, reason: String },
+    #[error("{0} ended at once")]
+    Ended(String),
 }
 
 impl Unit {
@@ -57,20 +61,21 @@ impl Unit {
         written.map_err(|source| UnitError::Args { path: self.args_file.clone(), source })?;
 
         self.systemctl(&["start"]).await?;
-        Ok(self.main_process().await?.0)
+        match self.main_process().await? {
+            Some(main) => Ok(main.pid),
+            None => Err(UnitError::Ended(self.name.clone())),
+        }
     }
 
     /// Returns the exit code of the unit's process `pid`, which has ended. `None`: a signal killed
     /// it, or the unit runs another process now.
     pub(super) async fn exit_code(&self, pid: i32) -> Option<i32> {
         loop {
-            match self.main_process().await {
-                // systemd has not recorded the end yet.
-                Ok((main, 0, _)) if main == pid => sleep(EXIT_POLL_INTERVAL).await,
-                Ok((main, EXITED, status)) if main == pid => return Some(status),
+            let main = match self.main_process().await {
+                Ok(Some(main)) if main.pid == pid => main,
+                Ok(Some(_)) => return None,
                 // systemd unloads a unit whose process exited with code 0.
-                Ok((0, ..)) => return Some(0),
-                Ok(_) => return None,
+                Ok(None) => return Some(0),
                 Err(error) => {
                     tracing::warn!(
                         error = crate::chain(&error),
@@ -78,22 +83,21 @@ impl Unit {
                     );
                     return None;
                 }
+            };
+
+            match main.code {
+                // systemd has not recorded the end yet.
+                RUNNING => sleep(EXIT_POLL_INTERVAL).await,
+                EXITED => return Some(main.status),
+                _ => return None,
             }
         }
     }
 
-    /// Returns `ExecMainPID`, `ExecMainCode` (zero while the process runs) and `ExecMainStatus`.
-    async fn main_process(&self) -> Result<(i32, i32, i32), UnitError> {
+    async fn main_process(&self) -> Result<Option<MainProcess>, UnitError> {
         let properties =
             self.systemctl(&["show", "--property=ExecMainPID,ExecMainCode,ExecMainStatus"]).await?;
-
-        let value = |key: &str| {
-            properties
-                .lines()
-                .find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok())
-                .unwrap_or(0)
-        };
-        Ok((value("ExecMainPID"), value("ExecMainCode"), value("ExecMainStatus")))
+        Ok(MainProcess::parse(&properties))
     }
 
     /// Has no time limit, because a start waits for other units while the host boots.
@@ -107,5 +111,54 @@ impl Unit {
         }
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         Err(UnitError::Refused { command: format!("{} {}", args.join(" "), self.name), reason })
+    }
+}
+
+/// The current or the last process of a unit.
+#[derive(Debug, PartialEq, Eq)]
+struct MainProcess {
+    pid: i32,
+    code: i32,
+    status: i32,
+}
+
+impl MainProcess {
+    /// Returns `None` for a unit that systemd has unloaded. It shows the process id 0 for that.
+    fn parse(properties: &str) -> Option<Self> {
+        let value = |key: &str| -> Option<i32> {
+            properties
+                .lines()
+                .find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok())
+        };
+
+        let pid = value("ExecMainPID").filter(|pid| *pid > 0)?;
+        Some(Self { pid, code: value("ExecMainCode")?, status: value("ExecMainStatus")? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unloaded_unit_has_no_process() {
+        let failed = MainProcess::parse("ExecMainPID=41\nExecMainCode=1\nExecMainStatus=3\n");
+        let unloaded = MainProcess::parse("ExecMainPID=0\nExecMainCode=0\nExecMainStatus=0\n");
+
+        assert_eq!(failed, Some(MainProcess { pid: 41, code: EXITED, status: 3 }));
+        assert_eq!(unloaded, None);
+    }
+
+    /// SELinux denies systemd the files in `/var/lib`, and the unit would then never start.
+    #[test]
+    fn systemd_itself_opens_no_file_for_a_service() {
+        let agent = include_str!("../../../packaging/systemd/swarm-agent.service");
+        let manager = include_str!("../../../packaging/systemd/swarm-manager.service");
+
+        let opened: Vec<_> = (agent.lines().chain(manager.lines()))
+            .filter(|line| line.starts_with("Standard") && line.contains(":/"))
+            .collect();
+
+        assert_eq!(opened, [""; 0]);
     }
 }
