@@ -1,4 +1,5 @@
 use super::*;
+use crate::tree::{Inode, SELINUX_XATTR};
 
 fn export(node: &Node) -> Vec<u8> {
     let mut archive = Vec::new();
@@ -34,6 +35,24 @@ fn an_archive_keeps_every_property_and_gnu_tar_agrees() {
     let target = Node::new();
     import(&target, &source.shell("tar -c --format=gnu far 0*/0*")).unwrap();
     assert_eq!(target.shell("cat far"), b"b\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn no_archive_carries_an_selinux_label_to_another_host() {
+    let source = Node::with_files("echo a >file");
+    let file = |node: &Node| {
+        Inode::resolve(&node.data().join("file"), swarm_files::beneath::LinkPolicy::All).unwrap()
+    };
+    file(&source).set_xattr(SELINUX_XATTR, b"system_u:object_r:shadow_t:s0").unwrap();
+    let has_label = |archive: &[u8]| archive.windows(8).any(|window| window == b"shadow_t");
+    let by_tar = source.shell("tar -c --xattrs --xattrs-include='*' --format=posix .");
+    let target = Node::new();
+
+    import(&target, &by_tar).unwrap();
+
+    assert!(has_label(&by_tar) && !has_label(&export(&source)));
+    assert_eq!(file(&target).read_xattr(SELINUX_XATTR).unwrap(), None);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Reads the description of a file, and gives its attributes to another file.
 
+use super::SELINUX_XATTR;
 use crate::error::{Result, refused};
 use serde_bytes::ByteBuf;
 use std::{collections::BTreeMap, fs::Metadata, os::unix::fs::MetadataExt as _};
@@ -8,8 +9,6 @@ use swarm_protocol::volumes::{Attributes, Entry, Kind, Time};
 
 /// A file with more fails the operation.
 const ALL_XATTRS_BYTES_MAX: usize = 512 << 10;
-/// The engine of each host sets this label.
-const SELINUX_XATTR: &[u8] = b"security.selinux";
 
 pub(crate) fn describe_file(path: &[u8], inode: &Inode) -> Result<Entry> {
     let metadata = &inode.metadata;

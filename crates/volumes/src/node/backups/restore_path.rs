@@ -22,7 +22,7 @@ use crate::{
         engine::{ContainerState, Engine},
         staging::TREE_NAME,
     },
-    tree::Fingerprint,
+    tree::{Fingerprint, inherit_label},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -150,7 +150,8 @@ impl<'a> PathRestore<'a> {
             }
             _ => {
                 self.must_set_aside(&parent, request)?;
-                staging.stage(self.attempt, download)?
+                let replaced = ignore_not_found(parent.pin(&self.name))?;
+                staging.stage(self.attempt, replaced.as_ref(), download)?
             }
         };
         self.require_staging_in_place(&staging)?;
@@ -332,6 +333,7 @@ impl PathStaging {
     fn stage(
         &self,
         attempt: u64,
+        replaced: Option<&Inode>,
         download: &mut dyn FnMut(&Directory) -> Result<RestoredTree>,
     ) -> Result<PathRecord> {
         let staging = &self.0;
@@ -349,6 +351,10 @@ impl PathStaging {
             }
         } else {
             staging.rename(TREE_NAME, staging, STAGED_NAME)?;
+        }
+
+        if let Some(replaced) = replaced {
+            inherit_label(staging.pin(STAGED_NAME)?, replaced)?;
         }
         rustix::fs::syncfs(&handle).map_err(io::Error::from)?;
 

@@ -15,7 +15,7 @@ use crate::{
     archive::read_archive,
     error::{Result, refused},
     tests::{NAME, Node, assert_refused},
-    tree::TreeBuilder,
+    tree::{Inode, SELINUX_XATTR, TreeBuilder},
 };
 use std::{
     collections::HashMap,
@@ -448,6 +448,22 @@ fn restore_bind(node: &Node, is_final: bool, meanwhile: &str) -> Result {
 
 fn node_with_bind() -> Node {
     Node::with_files("mkdir -p shop/data protected; printf old >shop/data/file")
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_restored_bind_keeps_the_selinux_label_that_its_operator_has_set() {
+    let node = node_with_bind();
+    let label = b"system_u:object_r:container_file_t:s0".to_vec();
+    let inode = |path: &str| Inode::resolve(&node.data().join(path), LinkPolicy::All).unwrap();
+    inode("shop/data").set_xattr(SELINUX_XATTR, &label).unwrap();
+
+    restore_bind(&node, true, "").unwrap();
+
+    assert_eq!(node.shell("cat shop/data/file"), b"new");
+    let found = ["shop/data", "shop/data/file", "shop"]
+        .map(|path| inode(path).read_xattr(SELINUX_XATTR).unwrap());
+    assert_eq!(found, [Some(label.clone()), Some(label), None]);
 }
 
 #[test]
