@@ -51,6 +51,7 @@
 //!   its configuration.
 //! - `task_sockets/`: the sockets of service accounts. `member/` tunnels their bytes to a manager,
 //!   so the agent decides no right.
+//! - `selinux.rs`: the labels of all files and sockets that the agent mounts into containers.
 //! - `doctor/`: the checks of `swarm doctor`, and the probes of the paths to other nodes and of
 //!   their MTU (`path_mtu.rs`). `manager/api/src/cluster/doctor.rs` collects the findings.
 //! - `metrics/`: the port for Prometheus; it reads usage from cgroups (`agent/src/usage.rs`), and
@@ -93,6 +94,7 @@ mod log_files;
 mod logging;
 mod manager_socket;
 mod paths;
+mod selinux;
 mod socket_file;
 mod streams;
 mod task_labels;

@@ -26,6 +26,7 @@ use crate::{
     network::{EngineNetworks, NetworkError, Networks, driver_name},
     node::Node,
     paths::Paths,
+    selinux::Selinux,
     volumes::Volumes,
 };
 use description::DescriptionLoop;
@@ -118,6 +119,12 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     };
 
     HELPERS.take_over(&paths.state_dir).await;
+
+    // A relabelling of the file system resets these labels, and dockerd restarts standalone
+    // containers without asking the agent.
+    if let Err(error) = Selinux::of_host().share_directory(&paths.resolvers) {
+        tracing::warn!(%error, "containers may be unable to read their resolv.conf");
+    }
 
     let engine = Engine::new(config.docker_host.clone());
     let images = Images::new(engine.clone(), paths.state_dir.clone());

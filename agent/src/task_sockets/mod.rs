@@ -13,6 +13,7 @@
 
 mod remount;
 
+use crate::selinux::{ContainerLabels, Selinux};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -46,6 +47,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) struct TaskSockets {
     dir: PathBuf,
+    selinux: Selinux,
     /// The lock also guards the directory.
     sockets: Mutex<BTreeMap<TaskId, TaskSocket>>,
     shared_permits: Arc<Semaphore>,
@@ -56,10 +58,11 @@ pub(crate) struct TaskSockets {
 struct TaskSocket {
     /// Whether the container may still mount the socket of a previous agent process.
     needs_remount: bool,
+    labels: ContainerLabels,
     stack: Option<String>,
     /// All sockets of the stack share them.
     stack_permits: Arc<Semaphore>,
-    _accept_loop: AbortOnDropHandle<()>,
+    accept_loop: AbortOnDropHandle<()>,
 }
 
 pub(crate) struct TaskConnection {
@@ -74,11 +77,21 @@ impl TaskSockets {
         let shared_permits = Arc::new(Semaphore::new(SHARED_CONNECTIONS_MAX));
         Self {
             dir,
+            selinux: Selinux::of_host(),
             sockets: Mutex::default(),
             shared_permits,
             connections_tx,
             connections_rx: connections_rx.into(),
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_selinux(self, selinux: Selinux) -> Self {
+        Self { selinux, ..self }
+    }
+
+    pub(crate) fn has(&self, task: TaskId) -> bool {
+        self.lock().contains_key(&task)
     }
 
     pub(crate) fn path(&self, task: TaskId) -> PathBuf {
@@ -108,14 +121,7 @@ impl TaskSockets {
         }
 
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        let path = self.path(task);
-        let was_bound = ignore_not_found(fs::remove_file(&path))?.is_some();
-
-        // The address of a socket has at most 107 bytes, and the path of the state directory may be
-        // long.
-        let dir = fs::File::open(&self.dir)?;
-        let listener = UnixListener::bind(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
+        let was_bound = self.path(task).try_exists()?;
 
         let sibling =
             sockets.values().find(|socket| stack.is_some() && socket.stack.as_deref() == stack);
@@ -124,19 +130,63 @@ impl TaskSockets {
             None => Arc::new(Semaphore::new(STACK_CONNECTIONS_MAX)),
         };
 
-        let permits = [&stack_permits, &self.shared_permits].map(Arc::clone);
-        let accepting = accept_connections(task, listener, permits, self.connections_tx.clone());
-        let _accept_loop = AbortOnDropHandle::new(tokio::spawn(accepting));
+        let labels = ContainerLabels::default();
+        let accept_loop = self.listen(task, &labels, &stack_permits)?;
         sockets.insert(
             task,
             TaskSocket {
                 needs_remount: has_container || was_bound,
+                labels,
                 stack: stack.map(str::to_owned),
                 stack_permits,
-                _accept_loop,
+                accept_loop,
             },
         );
         Ok(())
+    }
+
+    /// Replaces the task's socket if it has other labels, because that of a listener cannot change.
+    /// `is_running` says that the container has mounted the old one.
+    pub(crate) fn ensure_labels(
+        &self,
+        task: TaskId,
+        labels: &ContainerLabels,
+        is_running: bool,
+    ) -> io::Result<()> {
+        let mut sockets = self.lock();
+        let Some(socket) = sockets.get_mut(&task) else { return Ok(()) };
+        if socket.labels == *labels {
+            return Ok(());
+        }
+
+        socket.accept_loop = self.listen(task, labels, &socket.stack_permits)?;
+        socket.labels = labels.clone();
+        socket.needs_remount |= is_running;
+        Ok(())
+    }
+
+    /// Replaces the file of the socket. The caller holds the lock.
+    fn listen(
+        &self,
+        task: TaskId,
+        labels: &ContainerLabels,
+        stack_permits: &Arc<Semaphore>,
+    ) -> io::Result<AbortOnDropHandle<()>> {
+        let path = self.path(task);
+        remove_if_exists(&path)?;
+
+        // The address of a socket has at most 107 bytes, and the path of the state directory may be
+        // long.
+        let dir = fs::File::open(&self.dir)?;
+        let address = PathBuf::from(format!("/proc/self/fd/{}/{task}", dir.as_raw_fd()));
+        let listener = self.selinux.listen(&address, labels)?;
+        listener.set_nonblocking(true)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
+
+        let listener = UnixListener::from_std(listener)?;
+        let permits = [stack_permits, &self.shared_permits].map(Arc::clone);
+        let accepting = accept_connections(task, listener, permits, self.connections_tx.clone());
+        Ok(AbortOnDropHandle::new(tokio::spawn(accepting)))
     }
 
     /// Gives a running container the socket of this agent process.

@@ -43,6 +43,7 @@ use crate::{
     images::Images,
     log_files::LogArchive,
     network::{NetworkStatus, Networks, TaskIsolation, host_network::Ipv6Egress},
+    selinux::Selinux,
     task_labels::{LABEL_CREATOR, LABEL_NODE_ID, LABEL_TASK_ID, creator_text},
     task_sockets::TaskSockets,
 };
@@ -110,6 +111,7 @@ pub struct DockerExecutor {
     driver: EngineDriver,
     api_sockets: ApiSockets,
     resolver_dir: PathBuf,
+    selinux: Selinux,
     network_lock: tokio::sync::Mutex<()>,
     live_restore: stop_origin::LiveRestore,
     job_journal: Option<JobJournal>,
@@ -164,6 +166,7 @@ impl DockerExecutor {
             driver: EngineDriver::new(driver),
             api_sockets: ApiSockets::default(),
             resolver_dir: resolver_dir.to_owned(),
+            selinux: Selinux::of_host(),
             network_lock: tokio::sync::Mutex::default(),
             live_restore: stop_origin::LiveRestore::default(),
             job_journal: None,
@@ -508,7 +511,7 @@ impl Executor for DockerExecutor {
                     .await?;
 
             let start = self.engine.start_container(id.as_str()).into_future();
-            let started = self.start_with_files(id, start).await?;
+            let started = self.start_with_files(task, id, start).await?;
 
             self.notify_log_readers(id);
             started.map_err(|error| self.driver.detect_fault(error.into()))

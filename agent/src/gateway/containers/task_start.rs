@@ -32,11 +32,15 @@ impl ContainerApi {
             .and_then(|id| TaskId::parse(id).ok());
         let Some(task) = task else { return self.engine.forward(request, target).await };
 
+        let labels = crate::selinux::ContainerLabels::new(
+            inspected["MountLabel"].as_str(),
+            inspected["ProcessLabel"].as_str(),
+        );
         let engine = self.engine.clone();
         let target = target.clone();
         // The files must be concealed again even if the client disconnects.
         let start = tokio::spawn(async move {
-            files.reveal_during(task, engine.forward(request, &target)).await
+            files.reveal_during(task, labels, engine.forward(request, &target)).await
         });
 
         let started = start

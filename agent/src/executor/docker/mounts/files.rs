@@ -19,7 +19,10 @@
     reason = "the directories are private, and a container gets only single files"
 )]
 
-use crate::executor::{ExecutorError, TaskFile};
+use crate::{
+    executor::{ExecutorError, TaskFile},
+    selinux::ContainerLabels,
+};
 use nix::{
     fcntl::OFlag,
     sys::stat::{Mode, SFlag, mknod},
@@ -59,12 +62,22 @@ pub(crate) struct TaskFiles {
 
 /// The starts in progress. Each holds a clone of its task's value.
 #[derive(Debug, Default)]
-struct Starts(BTreeMap<TaskId, Arc<()>>);
+struct Starts(BTreeMap<TaskId, Arc<ContainerLabels>>);
 
 impl Starts {
-    fn link_target(&mut self, task: TaskId) -> &'static str {
+    fn find(&mut self, task: TaskId) -> Option<Arc<ContainerLabels>> {
         self.0.retain(|_, start| Arc::strong_count(start) > 1);
-        if self.0.contains_key(&task) { CONTENTS } else { STAND_INS }
+        self.0.get(&task).cloned()
+    }
+
+    fn join(&mut self, task: TaskId, labels: ContainerLabels) -> Arc<ContainerLabels> {
+        let start = self.find(task).unwrap_or_else(|| Arc::new(labels));
+        self.0.insert(task, Arc::clone(&start));
+        start
+    }
+
+    fn link_target(&mut self, task: TaskId) -> &'static str {
+        if self.find(task).is_some() { CONTENTS } else { STAND_INS }
     }
 }
 
@@ -78,17 +91,23 @@ impl TaskFiles {
         self.root.exists()
     }
 
-    /// Reveals the contents to the engine while `start` runs. Dropping the future leaves them
-    /// revealed until the next [`Self::conceal`], because the engine goes on with the start.
+    /// Labels the contents for the container, and reveals them to the engine while `start` runs.
+    /// Dropping the future leaves them revealed until the next [`Self::conceal`], because the
+    /// engine goes on with the start.
     pub(crate) async fn reveal_during<T>(
         &self,
         task: TaskId,
+        labels: ContainerLabels,
         start: impl Future<Output = T>,
     ) -> Result<T, ExecutorError> {
         let in_progress = {
             let mut starts = self.starts.lock().expect("the lock is not poisoned");
+            labels.label_entries(&self.root.join(task.as_str()).join(CONTENTS)).map_err(
+                |error| ExecutorError::Rejected(format!("secrets and configs: {error}")),
+            )?;
+
             self.point_link(task, CONTENTS)?;
-            Arc::clone(starts.0.entry(task).or_default())
+            starts.join(task, labels)
         };
 
         let started = start.await;
@@ -301,6 +320,9 @@ fn write_all(
     // `docker restart` ends the task, so the agent may remove and restore its files during that
     // start.
     let mut starts = starts.lock().expect("the lock is not poisoned");
+    if let Some(labels) = starts.find(task) {
+        labels.label_entries(&unfinished.join(CONTENTS))?;
+    }
     symlink(starts.link_target(task), unfinished.join(LINK))?;
     remove_directory(&directory)?;
     fs::rename(&unfinished, &directory)?;
@@ -406,7 +428,7 @@ mod tests {
         let source =
             files.write(task(1), &old).await.expect("written").remove(0).source.expect("a source");
         let mounted = files
-            .reveal_during(task(1), async { fs::File::open(&source) })
+            .reveal_during(task(1), ContainerLabels::default(), async { fs::File::open(&source) })
             .await
             .expect("revealed")
             .expect("opened");
@@ -436,7 +458,10 @@ mod tests {
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert!(fs::read(&source).is_err());
         let start = async {
-            files.reveal_during(task(1), async {}).await.expect("another start");
+            files
+                .reveal_during(task(1), ContainerLabels::default(), async {})
+                .await
+                .expect("another start");
             assert!(fs::read(&source).is_ok());
             files.remove(task(1)).await.expect("removed");
             files
@@ -454,11 +479,14 @@ mod tests {
             );
             assert_eq!(fs::read(&source).expect("readable"), b"hidden");
         };
-        files.reveal_during(task(1), start).await.expect("started");
+        files.reveal_during(task(1), ContainerLabels::default(), start).await.expect("started");
         assert!(fs::read(&source).is_err());
         // The engine completes a start that the agent abandoned.
         assert!(
-            files.reveal_during(task(1), std::future::pending::<()>()).now_or_never().is_none()
+            files
+                .reveal_during(task(1), ContainerLabels::default(), std::future::pending::<()>())
+                .now_or_never()
+                .is_none()
         );
         assert!(fs::read(&source).is_ok());
         files.conceal(task(1)).expect("concealed");

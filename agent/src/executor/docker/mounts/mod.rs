@@ -6,3 +6,6 @@ pub(super) mod owners;
 pub(super) mod service_account;
 pub(super) mod socket_mounts;
 pub(super) mod stand_ins;
+
+#[cfg(test)]
+mod label_tests;

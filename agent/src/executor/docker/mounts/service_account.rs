@@ -7,12 +7,14 @@ use crate::{
         Container, ContainerConfig, ExecutorError, Phase,
         docker::{DockerExecutor, container_state::task_of},
     },
+    selinux::ContainerLabels,
     task_labels::{LABEL_STACK, parse_stack},
     task_sockets::TaskSockets,
 };
 use std::{io, path::Path};
 use swarm_engine::models::{ContainerInspectResponse, Mount, MountType};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
+use swarm_types::TaskId;
 
 pub(crate) fn socket_mount(
     executor: &DockerExecutor,
@@ -41,6 +43,21 @@ pub(crate) fn socket_mount(
     }
 }
 
+/// Prepares the socket of a container that has yet to start.
+pub(super) fn label_socket(
+    executor: &DockerExecutor,
+    task: TaskId,
+    labels: &ContainerLabels,
+) -> Result<(), ExecutorError> {
+    let Some(sockets) = &executor.task_sockets else { return Ok(()) };
+
+    sockets.ensure_labels(task, labels, false).map_err(|error| match error.kind() {
+        // The spec has a security option that the policy does not know.
+        io::ErrorKind::InvalidInput => ExecutorError::Rejected(format!("service account: {error}")),
+        _ => transient("label", error),
+    })
+}
+
 /// Serves the container of a previous agent process. If the container cannot get the new socket,
 /// its task is replaced.
 pub(crate) async fn restore_socket(
@@ -67,7 +84,8 @@ pub(crate) async fn restore_socket(
         return listening.map_err(|error| transient("create", error));
     };
 
-    let mounted = match listening {
+    let labels = ContainerLabels::of(inspected);
+    let mounted = match listening.and_then(|()| sockets.ensure_labels(task, &labels, true)) {
         Ok(()) => sockets.ensure_mounted(task, container.id.as_str(), running.pid).await,
         failed => failed,
     };

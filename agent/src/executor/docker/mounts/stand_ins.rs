@@ -1,29 +1,45 @@
 //! Gives a task's container the contents of its secrets and configs, and everything else their
 //! stand-ins. `files` explains the layout.
 
-use crate::executor::{
-    Container, ContainerId, ExecutorError, Health, Phase,
-    docker::{DockerExecutor, TaskFiles, container_state::task_of},
+use super::service_account::label_socket;
+use crate::{
+    executor::{
+        Container, ContainerId, ExecutorError, Health, Phase,
+        docker::{DockerExecutor, TaskFiles, container_state::task_of},
+    },
+    selinux::ContainerLabels,
 };
 use swarm_engine::models::ContainerInspectResponse;
+use swarm_types::TaskId;
 
 impl DockerExecutor {
     pub(crate) fn task_files(&self) -> Option<TaskFiles> {
         self.files.clone()
     }
 
+    /// The files and the socket get their labels here, because the engine chooses those after it
+    /// has checked that the sources exist.
     pub(in crate::executor::docker) async fn start_with_files<T>(
         &self,
+        task: TaskId,
         id: &ContainerId,
         start: impl Future<Output = T>,
     ) -> Result<T, ExecutorError> {
-        let Some(files) = self.files.as_ref().filter(|files| files.is_used()) else {
+        let files = self.files.as_ref().filter(|files| files.is_used());
+        let has_socket = self.task_sockets.as_ref().is_some_and(|sockets| sockets.has(task));
+        if files.is_none() && !has_socket {
+            return Ok(start.await);
+        }
+
+        let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
+        let Some(inspected) = inspected.filter(|found| task_of(found) == Some(task)) else {
             return Ok(start.await);
         };
 
-        let inspected = self.engine.inspect_container(id.as_str()).optional().await?;
-        match inspected.as_ref().and_then(task_of) {
-            Some(task) => files.reveal_during(task, start).await,
+        let labels = ContainerLabels::of(&inspected);
+        label_socket(self, task, &labels)?;
+        match files {
+            Some(files) => files.reveal_during(task, labels, start).await,
             None => Ok(start.await),
         }
     }

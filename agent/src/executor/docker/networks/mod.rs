@@ -140,13 +140,15 @@ impl DockerExecutor {
         }
 
         let dir = self.resolver_dir.clone();
+        let selinux = self.selinux.clone();
         let target = path.clone();
         let content = content.to_owned();
         let written = tokio::task::spawn_blocking(move || {
             // Concurrent creations may write the same file.
             static WRITE_LOCK: Mutex<()> = Mutex::new(());
             let _writing = WRITE_LOCK.lock().expect("the lock is not poisoned");
-            std::fs::create_dir_all(dir)?;
+            std::fs::create_dir_all(&dir)?;
+            selinux.share_directory(&dir)?;
             RESOLVER_FILE.save(&target, &content)
         });
 
