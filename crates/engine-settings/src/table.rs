@@ -133,6 +133,7 @@ const HONOURED: &[&str] = &[
     "log-driver",
     "log-opts",
     "node-generic-resources",
+    "selinux-enabled",
     "storage-driver",
     // These concern only the process of dockerd and its own API.
     "api-cors-header",
@@ -284,14 +285,6 @@ const LIMITS: &[Limit] = &[
         is_harmful: true,
         effect: "keeps overlays, published ports and secrets from working",
         advice: "Run dockerd as root",
-    },
-    Limit {
-        key: "selinux-enabled",
-        trigger: Unless(&["false"]),
-        is_harmful: true,
-        effect: "may deny a task its secrets, configs and resolv.conf, because the agent does \
-            not label them",
-        advice: "Give such a service the security option label=disable",
     },
 ];
 
