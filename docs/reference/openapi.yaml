@@ -5149,6 +5149,11 @@ components:
         IsBuilt:
           description: False if the image was pulled or pushed. The digest is then that of the registry.
           type: boolean
+        OriginError:
+          description: Why it is unknown whether the image was built or pulled. It then replaces no deployed image.
+          type:
+          - string
+          - 'null'
         Platform:
           $ref: '#/components/schemas/Platform'
         TaggedAt:

@@ -37,6 +37,7 @@ mod extensions;
 pub mod framing;
 pub mod hosts;
 pub mod ids;
+pub mod lookup;
 pub mod msgpack;
 mod parse_text;
 mod period;
