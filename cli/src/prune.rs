@@ -60,7 +60,8 @@ impl PruneTarget {
             .as_str()
             .and_then(ApiVersion::parse_lenient)
             .unwrap_or(ApiVersion::OLDEST);
-        let version = engine.min(cli.api.version().await);
+        let requested = cli.api.version().await;
+        let version = engine.min(requested);
 
         let keeps_named = !version.is_before(42);
         if !keeps_named && !all {
@@ -70,7 +71,7 @@ impl PruneTarget {
             )));
         }
 
-        Ok(Self::Volumes { sets_all_filter: keeps_named && all })
+        Ok(Self::Volumes { sets_all_filter: all && !requested.is_before(42) })
     }
 }
 

@@ -13,13 +13,14 @@
 //!
 //! Invariants:
 //! - Each request opens its own socket, so requests do not block each other.
-//! - A path has no version prefix unless its method says so, or the gateway adds that of its
-//!   client. Each engine then responds in its newest form.
+//! - An engine responds in its newest form, but in none that is later than the agent, as long as it
+//!   accepts the agent's version. Only the gateway's clients choose an older one.
 //! - Only [`Engine::open_pass_through`] sends a path that this crate does not know.
 //! - Futures and streams are boxed, so an edit of the agent compiles no decoder again.
 //!
-//! The [`models`] are bollard's. They reject unknown enum values and drop unknown fields. A caller
-//! that needs only a few fields, and must work with every engine, reads [`EngineRequest::json`].
+//! The [`models`] are bollard's. They drop unknown fields. An unknown enum value and a missing field
+//! count as empty, except those of `ESSENTIAL_FIELDS` in `response.rs`. A caller that passes a
+//! response on reads [`EngineRequest::json`].
 //!
 //! # Add a request
 //!
@@ -61,7 +62,7 @@ pub use requests::{
     images::{EngineImage, ImageListing, ImageStore},
     logs::LogSocket,
     pull::PullProgress,
-    system::ManagedPlugin,
+    system::{ManagedPlugin, decode_system_info},
 };
 pub use settings::ObservedConfig;
 

@@ -2,7 +2,7 @@
 //! clients.
 
 use crate::{
-    negotiation::{VERSION_BYTES_MAX, VERSION_PATH},
+    negotiation::{VERSION_BYTES_MAX, VERSION_PATH, default_prefix},
     patience::PING_PATH,
 };
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 use swarm_backend::{BackendError, BufferedResponse, Endpoint};
+use swarm_engine_api::ApiRange;
 use swarm_types::{ApiVersion, error_chain::chain};
 use tokio::{
     sync::{Mutex, watch},
@@ -32,9 +33,7 @@ const OS_TYPE: HeaderName = HeaderName::from_static("ostype");
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EngineInfo {
-    /// The newest API version that both the engine and the gateway support.
-    pub newest: ApiVersion,
-    pub oldest: ApiVersion,
+    pub versions: ApiRange,
     /// The `Server` header.
     server: HeaderValue,
     /// The `/_ping` headers that clients evaluate.
@@ -45,8 +44,7 @@ impl Default for EngineInfo {
     /// Applies until an engine has responded.
     fn default() -> Self {
         Self {
-            newest: ApiVersion::NEWEST,
-            oldest: ApiVersion::OLDEST,
+            versions: ApiRange::up_to(ApiVersion::NEWEST),
             server: HeaderValue::from_static(concat!(
                 "Swarm/",
                 env!("CARGO_PKG_VERSION"),
@@ -63,26 +61,11 @@ impl Default for EngineInfo {
 impl EngineInfo {
     fn from_responses(ping: &HeaderMap, version: &Bytes) -> Self {
         let version: serde_json::Value = serde_json::from_slice(version).unwrap_or_default();
-        let field = |name: &str| {
-            version
-                .get(name)
-                .and_then(serde_json::Value::as_str)
-                .and_then(ApiVersion::parse_lenient)
-        };
-        let from_ping = || {
-            ping.get(API_VERSION)
-                .and_then(|value| value.to_str().ok())
-                .and_then(ApiVersion::parse_lenient)
-        };
+        let from_ping = || ApiRange::up_to(version_in(ping).unwrap_or(ApiVersion::OLDEST));
 
-        let newest = field("ApiVersion")
-            .or_else(from_ping)
-            .unwrap_or(ApiVersion::OLDEST)
-            .min(ApiVersion::NEWEST);
         let kept = [EXPERIMENTAL, OS_TYPE, BUILDER_VERSION];
         Self {
-            newest,
-            oldest: field("MinAPIVersion").unwrap_or(ApiVersion::OLDEST).min(newest),
+            versions: ApiRange::of_engine(&version).unwrap_or_else(from_ping),
             server: ping.get(header::SERVER).cloned().unwrap_or_else(|| Self::default().server),
             ping: kept
                 .into_iter()
@@ -91,18 +74,16 @@ impl EngineInfo {
         }
     }
 
-    /// Returns the version in the engine's range that is closest to `requested`.
-    #[must_use]
-    pub fn closest_version(&self, requested: ApiVersion) -> ApiVersion {
-        requested.max(self.oldest).min(self.newest)
+    /// Lowers the API version that a response of the engine names, so that the gateway accepts it.
+    pub fn limit_offered_version(headers: &mut HeaderMap) {
+        if let Some(of_engine) = version_in(headers) {
+            headers.insert(API_VERSION, offer_header(ApiRange::up_to(of_engine)));
+        }
     }
 
     pub fn add_default_headers(&self, headers: &mut HeaderMap) {
-        let version = HeaderValue::try_from(self.newest.to_string())
-            .expect("digits and a dot are a header value");
-
         headers.reserve(2 + self.ping.len());
-        headers.entry(API_VERSION).or_insert(version);
+        headers.entry(API_VERSION).or_insert_with(|| offer_header(self.versions));
         headers.entry(header::SERVER).or_insert_with(|| self.server.clone());
         for (name, value) in self.ping.iter().filter(|(name, _)| *name != BUILDER_VERSION) {
             headers.entry(name).or_insert_with(|| value.clone());
@@ -112,6 +93,15 @@ impl EngineInfo {
     pub fn builder(&self) -> Option<(HeaderName, HeaderValue)> {
         self.ping.iter().find(|(name, _)| *name == BUILDER_VERSION).cloned()
     }
+}
+
+fn version_in(headers: &HeaderMap) -> Option<ApiVersion> {
+    ApiVersion::parse_lenient(headers.get(API_VERSION)?.to_str().ok()?)
+}
+
+fn offer_header(versions: ApiRange) -> HeaderValue {
+    HeaderValue::try_from(versions.offered().to_string())
+        .expect("digits and a dot are a header value")
 }
 
 /// Probes the engine on first use. A disconnect invalidates the cache, because another version may
@@ -178,15 +168,24 @@ impl Monitor {
         self: &Arc<Self>,
         requested: Option<ApiVersion>,
     ) -> Result<String, BackendError> {
-        let Some(requested) = requested else { return Ok(String::new()) };
+        let Some(requested) = requested else { return Ok(self.default_prefix()) };
 
         let info = self.info().await?;
-        Ok(format!("/v{}", info.closest_version(requested)))
+        Ok(format!("/v{}", info.versions.closest(requested)))
+    }
+
+    /// The prefix of a request that names no version. Waits for no probe, so it is empty until the
+    /// engine is known.
+    pub(crate) fn default_prefix(&self) -> String {
+        match self.current() {
+            Some(info) => default_prefix(info.versions.closest(ApiVersion::NEWEST)),
+            None => String::new(),
+        }
     }
 
     /// Probes the engine if the cache is invalid. The probe outlives its caller, because the engine
     /// starts processes for each one.
-    async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
+    pub async fn info(self: &Arc<Self>) -> Result<Arc<EngineInfo>, BackendError> {
         if let Some(info) = self.current() {
             return Ok(info);
         }
@@ -203,7 +202,7 @@ impl Monitor {
             engine.probe().await.inspect(|info| {
                 tracing::info!(
                     endpoint = %engine.endpoint,
-                    api = %info.newest,
+                    api = %info.versions.offered(),
                     "the engine responds"
                 );
             })
@@ -320,22 +319,5 @@ impl Monitor {
 
     fn write(&self) -> RwLockWriteGuard<'_, InfoCache> {
         self.cache.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_are_clamped_to_the_range_of_the_engine() {
-        let version = |minor| ApiVersion { major: 1, minor };
-        let clamp = |requested, oldest, newest| {
-            EngineInfo { oldest, newest, ..EngineInfo::default() }.closest_version(requested)
-        };
-
-        assert_eq!(clamp(version(56), version(12), version(41)), version(41));
-        assert_eq!(clamp(version(24), version(44), version(52)), version(44));
-        assert_eq!(clamp(version(40), version(12), version(41)), version(40));
     }
 }

@@ -7,7 +7,6 @@
 //! tell. A container must not be created from a guess, so a negotiation fails instead.
 
 use crate::{error::EngineError, patience::REQUEST_TIMEOUT};
-use bollard::models::SystemVersion;
 use futures_util::{
     FutureExt as _, TryFutureExt as _,
     future::{BoxFuture, Shared},
@@ -16,19 +15,16 @@ use http::Method;
 use serde::de::Error as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use swarm_backend::Endpoint;
+use swarm_engine_api::ApiRange;
 use swarm_types::ApiVersion;
 
 pub(crate) const VERSION_PATH: &str = "/version";
 pub(crate) const VERSION_BYTES_MAX: usize = 1 << 20;
-/// The version that the models describe.
-const MODELS_API: ApiVersion = ApiVersion::new(
-    bollard::API_DEFAULT_VERSION.major_version as u16,
-    bollard::API_DEFAULT_VERSION.minor_version as u16,
-);
 
 /// The result of a negotiation. It holds no socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Connection {
+    /// The engine's version that is closest to [`ApiVersion::NEWEST`].
     pub api: ApiVersion,
     /// Counts the negotiations. With another number, the engine may have other settings.
     pub serial: u64,
@@ -100,9 +96,14 @@ async fn negotiate(endpoint: Endpoint) -> Result<ApiVersion, EngineError> {
         return Err(EngineError::refusal(&response));
     }
 
-    let version: SystemVersion = serde_json::from_slice(&response.body)?;
-    match version.api_version.as_deref().and_then(ApiVersion::parse_lenient) {
-        Some(newest) => Ok(newest.min(MODELS_API)),
+    match ApiRange::of_engine(&serde_json::from_slice(&response.body)?) {
+        Some(versions) => Ok(versions.closest(ApiVersion::NEWEST)),
         None => Err(serde_json::Error::custom("the engine names no valid API version").into()),
     }
+}
+
+/// Takes the version of a [`Connection`]. Without a prefix, an engine responds in its newest form,
+/// and that of a later engine may lack what the agent reads.
+pub(crate) fn default_prefix(api: ApiVersion) -> String {
+    if api < ApiVersion::NEWEST { String::new() } else { format!("/v{api}") }
 }

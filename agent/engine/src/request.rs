@@ -3,7 +3,7 @@
 use crate::{
     engine::Engine,
     error::{EngineError, EngineFuture, EngineStream},
-    negotiation::Connection,
+    negotiation::{Connection, default_prefix},
     response::{EngineResponse, read_any_status, read_value, read_value_lines, read_values},
 };
 use bytes::Bytes;
@@ -123,7 +123,7 @@ pub(crate) struct RequestParts {
 }
 
 enum PathVersion {
-    Omitted,
+    Default,
     Negotiated,
     OfClient(Option<ApiVersion>),
 }
@@ -148,7 +148,7 @@ impl RequestParts {
         Self {
             engine: engine.clone(),
             head: Request::builder().method(method).header(header::HOST, "docker"),
-            version: PathVersion::Omitted,
+            version: PathVersion::Default,
             target: encode_path(path),
             body: sized_body(Bytes::new()),
         }
@@ -214,7 +214,10 @@ impl RequestParts {
 
         Box::pin(async move {
             let prefix = match version {
-                PathVersion::Omitted => String::new(),
+                PathVersion::Default => match connection {
+                    Some(Connection { api, .. }) => default_prefix(api),
+                    None => engine.monitor().default_prefix(),
+                },
                 PathVersion::Negotiated => {
                     let Connection { api, .. } = engine.connect().await?;
                     format!("/v{api}")

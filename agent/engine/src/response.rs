@@ -16,10 +16,22 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{future::ready, io};
 use swarm_backend::{BackendError, BufferedResponse};
+use swarm_engine_api::decode_engine_response;
 use tokio_util::{
     codec::{FramedRead, LinesCodec, LinesCodecError},
     io::StreamReader,
 };
+
+/// The zero value of these fields would be a verdict. For example, a container in an unknown state
+/// would count as exited with 0.
+const ESSENTIAL_FIELDS: &[&str] =
+    &["/Id", "/Name", "/State/Status", "/State/Health/Status", "/Descriptor", "/Descriptor/digest"];
+
+/// Reads a response of any engine into a model. An unknown word and a missing field count as empty,
+/// unless they identify the object or name its state.
+pub(crate) fn decode_model<T: DeserializeOwned>(json: &[u8]) -> Result<T, EngineError> {
+    Ok(decode_engine_response(json, ESSENTIAL_FIELDS)?)
+}
 
 /// A response whose body is not read yet.
 pub(crate) struct EngineResponse {
@@ -64,7 +76,7 @@ pub(crate) fn read_json<T: DeserializeOwned + 'static>(
 ) -> EngineFuture<T> {
     Box::pin(async move {
         let body = read_body(response).await?;
-        Ok(serde_json::from_slice(&body)?)
+        decode_model(&body)
     })
 }
 
@@ -105,7 +117,7 @@ pub(crate) fn read_json_lines<T: DeserializeOwned + 'static>(
 ) -> EngineFuture<EngineStream<T>> {
     Box::pin(async move {
         let lines = read_lines(response, usize::MAX).await?;
-        Ok(lines.map(|line| serde_json::from_str::<T>(&line?).map_err(EngineError::from)).boxed())
+        Ok(lines.map(|line| decode_model::<T>(line?.as_bytes())).boxed())
     })
 }
 

@@ -102,6 +102,58 @@ async fn only_a_model_rejects_an_unknown_state() {
 }
 
 #[tokio::test]
+async fn a_later_engine_gets_a_version_that_it_accepts() {
+    let ours = ApiVersion::NEWEST.to_string();
+    for (version, sent) in [
+        (r#"{"ApiVersion":"1.99","MinAPIVersion":"1.44"}"#, &*ours),
+        (r#"{"ApiVersion":"1.99","MinAPIVersion":"1.90"}"#, "1.90"),
+    ] {
+        let (mut dockerd, engine) = Dockerd::start(&[(200, version); 3]);
+        let engine = engine.with_negotiation();
+
+        engine.connect().await.unwrap();
+        dockerd.requests_rx.recv().await.unwrap();
+
+        dockerd.expect(engine.system_info(), &format!("GET /v{sent}/info")).await;
+        dockerd.expect(engine.list_plugins(), &format!("GET /v{sent}/plugins")).await;
+    }
+}
+
+#[tokio::test]
+async fn the_models_read_new_words_and_omitted_fields() {
+    let (_dockerd, engine) = Dockerd::start(&[
+        (200, r#"[{"Id":"a","State":"asleep","Ports":[{"Type":"quic"}]},{"State":"running"}]"#),
+        (200, r#"{"Id":"a","HostConfig":{"Isolation":"vm"},"GraphDriver":{"Name":"x"}}"#),
+        (200, r#"{"NCPU":2,"CgroupVersion":"3"}"#),
+        (201, r#"{"Id":"n"}"#),
+        (200, "{\"Type\":\"model\"}\n{\"Type\":\"volume\"}\n"),
+    ]);
+
+    let listed = engine.list_containers(ContainerListing::All, &[]).await.unwrap();
+    let inspected = engine.inspect_container("a").await.unwrap();
+    let info = engine.system_info().await.unwrap();
+    let created = engine.create_network(&models::NetworkCreateRequest::default()).await.unwrap();
+    let events = engine.events(EventQuery::upcoming(&[])).await.unwrap();
+
+    let states: Vec<_> = listed.iter().map(|container| container.state).collect();
+    assert_eq!(states, [None, Some(models::ContainerSummaryStateEnum::RUNNING)]);
+    assert_eq!((inspected.id.as_deref(), info.ncpu, &*created.id), (Some("a"), Some(2), "n"));
+    let kinds: Vec<_> = events.map_ok(|event| event.typ).try_collect().await.unwrap();
+    assert_eq!(kinds, [None, Some(models::EventMessageTypeEnum::VOLUME)]);
+}
+
+#[tokio::test]
+async fn the_volume_of_a_plugin_may_have_any_status() {
+    let volume = r#"{"Name":"db","Driver":"nas","Status":{"size":"1G"},"Scope":"global",
+        "Mountpoint":"","Labels":null,"Options":null}"#;
+    let (_dockerd, engine) = Dockerd::start(&[(200, volume)]);
+
+    let inspected = engine.inspect_volume("db").await.unwrap();
+
+    assert_eq!(inspected.driver, "nas");
+}
+
+#[tokio::test]
 async fn a_refusal_keeps_the_text_of_the_engine_and_only_a_404_means_missing() {
     let (_dockerd, engine) =
         Dockerd::start(&[(404, "{}"), (500, r#"{"message":"no plugin"}"#), (304, "")]);

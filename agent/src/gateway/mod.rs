@@ -9,7 +9,8 @@
 //!   that it decodes, up to a limit.
 //! - Each request to dockerd uses a new connection. A connection to the manager is reused only
 //!   after a complete response.
-//! - Every response has the headers that Docker clients evaluate.
+//! - Every response has the headers that Docker clients evaluate. None offers an API version that
+//!   the gateway refuses, whatever the engine says.
 //! - The listener names the caller, never the client. The manager receives the caller with each
 //!   request of the Engine API.
 //! - On the cluster socket, load never chooses between two copies of a path or a volume, because

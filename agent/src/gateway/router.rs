@@ -24,8 +24,9 @@ use crate::{
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use std::{path::PathBuf, sync::Arc};
-use swarm_engine::{Engine, Patience};
+use swarm_engine::{Engine, EngineInfo, Patience};
 use swarm_protocol::Caller;
+use swarm_types::ApiVersion;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -172,6 +173,7 @@ impl Gateway {
             .await
             .unwrap_or_else(|error| reply::error(error.status, &error.message));
 
+        EngineInfo::limit_offered_version(response.headers_mut());
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             self.engine.monitor().last_info().add_default_headers(response.headers_mut());
         }
@@ -187,11 +189,13 @@ impl Gateway {
     ) -> Result<Response<Body>, ApiError> {
         let target = &match Target::of(&request, version::OLDEST) {
             Ok(target) => target,
+            // The manager has offered this version, because its engine is older than this one.
+            Err(_) if socket == Socket::NodeStream => Target::of(&request, ApiVersion::new(1, 0))?,
             // Only these requests wait for a probe, so that cluster requests work while the engine
             // hangs.
             Err(_) => {
                 let engine = self.engine.monitor().info_or_last().await;
-                Target::of(&request, engine.oldest.min(version::OLDEST))?
+                Target::of(&request, engine.versions.oldest().min(version::OLDEST))?
             }
         };
 
@@ -274,6 +278,7 @@ impl Gateway {
             Handler::Manager => manager.forward(request, target, caller).await,
             Handler::Reject => Err(rejection(socket, request.method(), target)),
             Handler::Ping => Ok(host.ping(request.method() == Method::HEAD).await),
+            Handler::Version => host.version(target).await,
             Handler::Info => host.info(request, target).await,
             Handler::Doctor => host.doctor(&target.query, caller).await,
             Handler::Events => host.events(request, target, Some(caller)).await,

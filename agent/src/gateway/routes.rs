@@ -27,7 +27,7 @@ const ROUTES: &[Route] = &[
     // The daemon.
     route("GET", "/_ping", HOST_CLUSTER, Ping),
     route("HEAD", "/_ping", HOST_CLUSTER, Ping),
-    route("GET", "/version", HOST_CLUSTER, Engine),
+    route("GET", "/version", HOST_CLUSTER, Version),
     route("GET", "/info", HOST_CLUSTER, Info),
     route("GET", "/info", NODE, Engine),
     route("GET", "/events", HOST, Events),
@@ -195,6 +195,7 @@ pub(super) enum Handler {
     Manager,
     Reject,
     Ping,
+    Version,
     Info,
     Doctor,
     Events,

@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests work in their own directories")]
 
+mod engine_versions;
 mod gateway;
 mod join;
 mod merged_responses;

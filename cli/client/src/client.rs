@@ -18,6 +18,7 @@ use crate::endpoint::Endpoint;
 use crate::error::{ClientError, ConnectError};
 use crate::request::{RequestBody, RequestBuilder};
 use crate::response::Response;
+use swarm_engine_api::ApiRange;
 use swarm_types::ApiVersion;
 
 /// The newest API version that this client supports.
@@ -114,18 +115,32 @@ impl Client {
         &self.inner.endpoint
     }
 
-    /// Returns the pinned API version, or else the newest that both sides support. A successful
-    /// negotiation is cached.
+    /// Returns the pinned API version, or else the daemon's version that is closest to
+    /// [`NEWEST_API_VERSION`]. A successful negotiation is cached.
     pub async fn version(&self) -> Result<ApiVersion, ClientError> {
         if let Some(pinned) = self.inner.pinned {
             return Ok(pinned);
         }
 
-        let negotiated = self.inner.negotiated.get_or_try_init(|| async {
-            let daemon_version = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
-            Ok::<_, ClientError>(daemon_version.min(NEWEST_API_VERSION))
-        });
-        negotiated.await.copied()
+        self.inner.negotiated.get_or_try_init(|| self.negotiate()).await.copied()
+    }
+
+    async fn negotiate(&self) -> Result<ApiVersion, ClientError> {
+        let newest = self.ping().await?.api_version.unwrap_or(ApiVersion::OLDEST);
+        let mut versions = ApiRange::up_to(newest);
+
+        // `host add` and `adopt` also call dockerd. A later one may have dropped this client's
+        // version, and a ping does not tell.
+        if newest > ApiVersion::NEWEST {
+            let response = self
+                .exchange(Method::GET, "/version", HeaderMap::new(), RequestBody::default())
+                .await?;
+            if response.status().is_success() {
+                versions = ApiRange::of_engine(&response.json().await?).unwrap_or(versions);
+            }
+        }
+
+        Ok(versions.closest(NEWEST_API_VERSION))
     }
 
     /// Pings the daemon. A response with an error status still counts as success.

@@ -30,6 +30,13 @@ enum DecodeErrorKind {
     },
     /// The target type rejected the value with this message.
     Value(String),
+    MissingField(&'static str),
+}
+
+/// A field that has the right JSON type, but does not fit. Its path begins with the outermost name.
+pub(crate) enum Misfit {
+    MissingField(Vec<String>),
+    RejectedValue(Vec<String>),
 }
 
 impl fmt::Display for DecodeError {
@@ -37,6 +44,7 @@ impl fmt::Display for DecodeError {
         match &self.reason {
             DecodeErrorKind::Syntax(text) => write!(f, "invalid JSON: {text}"),
             DecodeErrorKind::Value(text) => f.write_str(text),
+            DecodeErrorKind::MissingField(name) => write!(f, "missing field `{name}`"),
             DecodeErrorKind::Type { got, expected } if self.path.is_empty() => {
                 write!(f, "invalid JSON: cannot unmarshal {got} into {expected}")
             }
@@ -64,11 +72,28 @@ impl DecodeError {
         self.path.push(name.to_owned());
         self
     }
+
+    pub(crate) fn misfit(&self) -> Option<Misfit> {
+        let mut path: Vec<String> = self.path.iter().rev().cloned().collect();
+
+        match self.reason {
+            DecodeErrorKind::Value(_) => Some(Misfit::RejectedValue(path)),
+            DecodeErrorKind::MissingField(name) => {
+                path.push(name.to_owned());
+                Some(Misfit::MissingField(path))
+            }
+            DecodeErrorKind::Syntax(_) | DecodeErrorKind::Type { .. } => None,
+        }
+    }
 }
 
 impl de::Error for DecodeError {
     fn custom<T: fmt::Display>(text: T) -> Self {
         Self::new(DecodeErrorKind::Value(text.to_string()))
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        Self::new(DecodeErrorKind::MissingField(name))
     }
 
     fn invalid_type(got: Unexpected<'_>, expected: &dyn Expected) -> Self {

@@ -15,17 +15,22 @@
 //!
 //! # Where to look
 //!
-//! `go_json.rs` reads JSON by Go's rules. `query.rs`, `filters.rs` and `percent.rs` read the URL.
+//! `go_json.rs` reads JSON by Go's rules, and `engine_json.rs` that of a later engine. `query.rs`,
+//! `filters.rs` and `percent.rs` read the URL. `versions.rs` chooses API versions.
 
+mod engine_json;
 mod filters;
 mod go_json;
 mod key_case;
 mod percent;
 pub mod pinning;
 mod query;
+mod versions;
 
+pub use engine_json::decode_engine_response;
 pub use filters::{FilterError, Filters};
 pub use go_json::{DecodeError, decode, decode_response, decode_value};
 pub use key_case::canonicalize_keys;
 pub use percent::{decode_path, decode_query_component, encode_path, percent_encode};
 pub use query::{Query, QueryError, query_pairs, with_parameter};
+pub use versions::{ApiRange, limit_offer};

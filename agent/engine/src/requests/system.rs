@@ -1,12 +1,13 @@
 //! The requests about the engine itself.
 
 use crate::{
-    Engine, EngineFuture, EngineRequest, ObservedConfig, Patience,
+    Engine, EngineError, EngineFuture, EngineRequest, ObservedConfig, Patience,
     negotiation::{VERSION_BYTES_MAX, VERSION_PATH},
-    response::read_json,
+    response::{decode_model, read_json},
 };
 use bollard::models::{Swarm, SystemInfo, SystemVersion};
 use serde::Deserialize;
+use serde_json::Value;
 use swarm_engine_settings::{IdMapping, IdMappingError};
 use swarm_types::PluginDescription;
 
@@ -51,6 +52,11 @@ impl Engine {
             .in_negotiated_version()
             .returns(read_json)
     }
+}
+
+/// Converts the JSON of [`Engine::system_info`] into its model.
+pub fn decode_system_info(info: &Value) -> Result<SystemInfo, EngineError> {
+    decode_model(info.to_string().as_bytes())
 }
 
 /// A plugin from `docker plugin install`. bollard's model rejects the whole list if one plugin has

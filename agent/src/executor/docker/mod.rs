@@ -65,7 +65,7 @@ use std::{
 use swarm_dataplane::{Prefix, count_transit_connections};
 use swarm_engine::{
     Connection, ContainerListing, Engine, EngineError, InvalidEngineAddress, Patience, Removal,
-    models::{ContainerSummary, Mount, SystemInfo},
+    models::{ContainerSummary, Mount},
 };
 use swarm_engine_settings::require_docker;
 use swarm_protocol::{LogOptions, StartPriority, images::ImageName, proxy::RoutedTask};
@@ -415,7 +415,7 @@ impl Executor for DockerExecutor {
             let info = self.engine.system_info().json().await?;
             require_docker(&info)?;
 
-            let info: SystemInfo = serde_json::from_value(info).map_err(EngineError::from)?;
+            let info = swarm_engine::decode_system_info(&info)?;
             self.live_restore.record(info.live_restore_enabled == Some(true));
             if self.engine.is_local() {
                 self.root_dir_tx.send_replace(info.docker_root_dir.as_ref().map(PathBuf::from));

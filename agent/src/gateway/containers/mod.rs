@@ -247,7 +247,7 @@ impl EventEditor {
 
 /// Keeps the line end, and the record separator of `application/json-seq`. Leaves invalid JSON to
 /// the client.
-fn edit_json(bytes: &[u8], edit: impl FnOnce(&mut Value)) -> Vec<u8> {
+pub(super) fn edit_json(bytes: &[u8], edit: impl FnOnce(&mut Value)) -> Vec<u8> {
     let text = String::from_utf8_lossy(bytes);
     let rest = text.trim_start_matches('\x1e');
     let json = rest.trim_end();

@@ -36,6 +36,9 @@ const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 const OVERLAP_NANOS: i64 = 120_000_000_000;
 /// The deduplication window. A restarted manager repeats few events.
 const SENT_EVENTS_MAX: usize = 1024;
+/// An engine chooses this format if the client asks for it (RFC 7464).
+const JSON_SEQUENCE: &str = "application/json-seq";
+const RECORD_SEPARATOR: u8 = 0x1e;
 
 impl HostApi {
     /// Includes cluster events whenever this host is a manager. The stream survives a manager
@@ -90,8 +93,12 @@ impl HostApi {
             Poll::Ready(None)
         }));
 
-        let cluster = stream::unfold(cluster, |mut cluster| async move {
-            Some((Ok(cluster.next().await?), cluster))
+        let is_sequence =
+            head.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == JSON_SEQUENCE);
+        let cluster = stream::unfold(cluster, move |mut cluster| async move {
+            let lines = cluster.next().await?;
+            let events = if is_sequence { with_record_separators(&lines) } else { lines };
+            Some((Ok(events), cluster))
         });
         let both = stream::select(engine, cluster).map(|line| line.map(Frame::data));
         Ok(Response::from_parts(head, StreamBody::new(both).boxed_unsync()))
@@ -112,6 +119,15 @@ impl HostApi {
         proxy::strip_hop_by_hop(response.headers_mut(), false);
         Some(response)
     }
+}
+
+fn with_record_separators(lines: &[u8]) -> Bytes {
+    let mut records = Vec::new();
+    for line in lines.split_inclusive(|byte| *byte == b'\n') {
+        records.push(RECORD_SEPARATOR);
+        records.extend_from_slice(line);
+    }
+    records.into()
 }
 
 /// The cluster's part of one client's stream.

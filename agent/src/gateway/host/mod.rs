@@ -7,6 +7,7 @@ mod events;
 mod image_pinning;
 mod info;
 mod membership;
+mod version;
 mod volumes;
 
 pub(super) use build::build_image;

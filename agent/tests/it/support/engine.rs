@@ -129,7 +129,13 @@ impl ServerState {
             ),
             (Method::GET, "/info") => text(INFO),
             (Method::GET, "/containers/json") => text("[]"),
-            (Method::GET, "/events") => Arc::clone(&self).stream(),
+            (Method::GET, "/events") => {
+                let mut response = Arc::clone(&self).stream();
+                if let Some(format) = request.headers().get("accept") {
+                    response.headers_mut().insert("content-type", format.clone());
+                }
+                response
+            }
             (Method::POST, "/upload") => upload(request).await,
             (Method::POST, "/refuse") => {
                 // Responds without reading the body.

@@ -27,7 +27,9 @@ fn tls_of(material: TlsMaterial, address: &str) -> Client {
 
 #[tokio::test]
 async fn version_is_negotiated_once_per_client() {
-    for (daemon_version, ours) in [("1.41", "1.41"), ("1.99", "1.51"), ("", "1.24")] {
+    for (daemon_version, ours) in
+        [("1.41", "1.41"), ("1.57", "1.51"), ("1.99", "1.60"), ("", "1.24")]
+    {
         let server = Server::unix(daemon_version);
         let client = server.client();
         let echo: Value = client.get("/echo").fetch().await.unwrap();

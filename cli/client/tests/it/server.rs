@@ -176,6 +176,9 @@ async fn respond(mut request: Request<Incoming>, shared: Arc<ServerState>) -> Re
             headers.insert("Swarm", "active/manager".parse().unwrap());
             response
         }
+        "/version" if shared.version == "1.99" => {
+            reply(200, "application/json", r#"{"ApiVersion":"1.99","MinAPIVersion":"1.60"}"#)
+        }
         "/error/json" => reply(404, "application/json", r#"{"message":"no such service: x"}"#),
         "/error/charset" => {
             reply(409, "application/json; charset=utf-8", r#"{"message":" taken "}"#)

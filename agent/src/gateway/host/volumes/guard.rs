@@ -26,7 +26,7 @@ use std::{
     path::PathBuf,
     time::{Duration, Instant},
 };
-use swarm_engine::Engine;
+use swarm_engine::{Engine, EngineError};
 use swarm_protocol::volumes::replaced_volume_origin;
 use swarm_types::ApiVersion;
 use swarm_volumes::{LABEL_DESTINATION, measure_volume};
@@ -44,6 +44,8 @@ const ALL_FILTER_API: ApiVersion = ApiVersion::new(1, 42);
 const LABEL_ANONYMOUS: &str = "com.docker.volume.anonymous";
 const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them \
     when it has reached a manager";
+const NO_ANONYMOUS_PRUNE: &str = "Docker Engine before 23 cannot prune only anonymous volumes: \
+    use --all to remove all unused volumes, including named ones";
 
 pub(crate) struct VolumeGuard {
     protected_rx: watch::Receiver<ProtectedVolumes>,
@@ -100,6 +102,16 @@ impl VolumeGuard {
         let Some(protected) = self.wait_for_names().await else {
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS));
         };
+
+        let versions = engine.monitor().info().await.map_err(EngineError::Transport)?.versions;
+        let requested = target.version.unwrap_or(versions.offered());
+        let api = versions.closest(requested);
+        let target = &if api < ALL_FILTER_API && requested >= ALL_FILTER_API {
+            without_all_filter(target)?
+        } else {
+            target.clone()
+        };
+
         if protected.is_empty() {
             return engine.forward(request, target).await;
         }
@@ -119,8 +131,6 @@ impl VolumeGuard {
             return Ok(relay(validated));
         }
 
-        let info = engine.monitor().info_or_last().await;
-        let api = info.closest_version(target.version.unwrap_or(info.newest));
         let unused =
             engine.list_volumes(r#"{"dangling":{"true":true}}"#).in_version(target.version);
         let response = unused.response().await?;
@@ -178,12 +188,27 @@ impl VolumeGuard {
     }
 }
 
+/// Translates a prune for an engine before [`ALL_FILTER_API`]. That engine would also remove the
+/// named volumes for a client that means only the anonymous ones.
+fn without_all_filter(target: &Target) -> Result<Target, ApiError> {
+    let mut filters = Filters::of(&target.query).unwrap_or_default();
+    if !selects_all(&filters) {
+        return Err(ApiError::new(StatusCode::BAD_REQUEST, NO_ANONYMOUS_PRUNE));
+    }
+
+    filters.remove("all");
+    Ok(target.with_query(filters.replace_in(&target.query)))
+}
+
+fn selects_all(filters: &Filters) -> bool {
+    matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"])
+}
+
 /// Whether the engine's prune removes this unused volume.
 fn is_selected(volume: &Value, filters: &Filters, api: ApiVersion) -> bool {
     let labels = &volume["Labels"];
     let excluded = filters.words("label!");
-    let includes_named = api < ALL_FILTER_API
-        || matches!(filters.words("all")[..], ["1" | "t" | "T" | "true" | "True" | "TRUE"]);
+    let includes_named = api < ALL_FILTER_API || selects_all(filters);
 
     let is_plain_local =
         volume["Driver"] == "local" && volume["Options"].as_object().is_none_or(Map::is_empty);
