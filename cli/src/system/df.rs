@@ -39,28 +39,28 @@ struct ObjectUsage<'a> {
 
 pub(super) async fn df(args: &DfArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     invocation.no_args(&args.args)?;
-    let usage: Value = cli.api.get("/system/df").await?;
+    let usage: Value = cli.api.get("/system/df?verbose=1").await?;
     let verbose = args.verbose.unwrap_or_default();
 
     let mut rows = Vec::new();
-    for (title, field) in [
-        ("Images", "Images"),
-        ("Containers", "Containers"),
-        ("Local Volumes", "Volumes"),
-        ("Build Cache", "BuildCache"),
+    for (title, field, totals_field) in [
+        ("Images", "Images", "ImageUsage"),
+        ("Containers", "Containers", "ContainerUsage"),
+        ("Local Volumes", "Volumes", "VolumeUsage"),
+        ("Build Cache", "BuildCache", "BuildCacheUsage"),
     ] {
-        let objects: Vec<ObjectUsage<'_>> = usage[field]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|json| read_object(field, json))
-            .collect();
+        // API 1.52 moved the lists, and a later engine may accept no older version.
+        let totals = &usage[totals_field];
+        let lists = [&usage[field], &totals["Items"]].into_iter().filter_map(Value::as_array);
+        let objects: Vec<ObjectUsage<'_>> =
+            lists.flatten().map(|json| read_object(field, json)).collect();
 
         let row = Row::new("system.diskUsageContext").column("Type", title);
         if verbose {
             rows.extend(objects.iter().map(|object| add_details(row.clone(), object)));
         } else {
-            let total_bytes = if field == "Images" { usage["LayersSize"].as_f64() } else { None };
+            let layers_bytes = totals["TotalSize"].as_f64().or(usage["LayersSize"].as_f64());
+            let total_bytes = if field == "Images" { layers_bytes } else { None };
             rows.push(add_summary(row, &objects, total_bytes));
         }
     }

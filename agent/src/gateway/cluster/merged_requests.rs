@@ -3,6 +3,7 @@
 use super::{
     ClusterSocket,
     container_order::{clock_offset, convert_creation_times, now_nanos},
+    disk_usage::{TOTALS_API, add_totals},
     image_names::ImageNames,
     merge::{LABEL_NODE_NAME, set_entry, set_node_field},
     nodes::{NODE_TIMEOUT, timed_out},
@@ -289,6 +290,11 @@ impl ClusterSocket<'_> {
             return Ok(Value::Array(Vec::new()));
         };
 
+        // Each engine would read a request without a version by its own rules.
+        let offered = self.engine.monitor().last_info().versions.offered();
+        let version = target.version.unwrap_or(offered);
+        let target = &Target { version: Some(version), ..target.clone() };
+
         let stream = self.nodes.connect_to(node).await?;
         if method != Method::GET {
             let operation = if request == MergedRequest::Prune { "prune" } else { "remove-image" };
@@ -333,6 +339,9 @@ impl ClusterSocket<'_> {
             Some(mut part) => {
                 if matches!(request, MergedRequest::Containers | MergedRequest::DiskUsage) {
                     convert_creation_times(&mut part, offset);
+                }
+                if request == MergedRequest::DiskUsage && version >= TOTALS_API {
+                    add_totals(&mut part, Query::parse(&target.query).lenient_flag("verbose"));
                 }
                 Ok(part)
             }

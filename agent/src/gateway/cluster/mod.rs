@@ -10,6 +10,7 @@ mod container_needs;
 mod container_order;
 mod container_placement;
 mod create;
+mod disk_usage;
 mod events;
 mod host_ports;
 mod image_names;
