@@ -4,3 +4,4 @@
 pub(super) mod engine;
 pub(super) mod manager;
 pub(super) mod nodes;
+pub(super) mod subpaths;

@@ -29,7 +29,7 @@ const KEYS: &[(&str, &str)] = &[
     ("HostConfig", "NetworkMode PidMode PortBindings Tmpfs UTSMode VolumesFrom"),
     ("HostConfig/Devices", "PathOnHost"),
     ("HostConfig/Mounts", "Source Target Type VolumeOptions"),
-    ("HostConfig/Mounts/VolumeOptions", "DriverConfig"),
+    ("HostConfig/Mounts/VolumeOptions", "DriverConfig Subpath"),
     ("HostConfig/Mounts/VolumeOptions/DriverConfig", "Options"),
     ("HostConfig/PortBindings/*", "HostIp HostPort"),
     ("NetworkingConfig", "EndpointsConfig"),

@@ -12,7 +12,7 @@ use super::{
     volumes_from::resolve_volumes_from,
 };
 use crate::gateway::{
-    backends::engine::PassThrough as _,
+    backends::{engine::PassThrough as _, subpaths::require_subpath_support},
     http::{
         body,
         reply::{Body, parse_success, relay},
@@ -62,6 +62,8 @@ impl NetworkApi {
             // The engine reports the error.
             return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
         };
+        require_subpath_support(&self.engine, &config).await?;
+
         let bytes = if resolve_volumes_from(&self.engine, &mut config).await? {
             config.to_string().into()
         } else {
