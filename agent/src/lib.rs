@@ -85,6 +85,7 @@
 pub mod config;
 pub mod membership;
 
+mod backing_name;
 mod blocking;
 mod container_root;
 mod disk;

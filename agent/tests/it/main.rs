@@ -7,6 +7,7 @@ mod gateway;
 mod join;
 mod merged_responses;
 mod node;
+mod recorded_engine;
 mod renewal;
 mod session;
 mod support;

@@ -52,8 +52,8 @@ fn promote(fixture: &Fixture) {
 fn engine(fixture: &Fixture) -> RequestLog {
     let own = json!({"Id": "e1", "Name": "own", "Options": {}, "Labels": {"keep": ""}});
     let idle = json!({"Id": "e2", "Name": "idle", "Options": {}, "Labels": {}});
-    let mut backing =
-        json!({"Id": "e3", "Name": "front", "Options": {"swarm.network": "c3c3"}, "Labels": {}});
+    let labels = json!({"com.docker.swarm.network": "c3c3"});
+    let mut backing = json!({"Id": "e3", "Name": "front", "Options": {"swarm.network": "c3c3"}, "Labels": labels});
     let list = json!([own, idle, backing]);
     backing["Containers"] = json!({"web": {"Name": "web.1", "IPv4Address": "10.0.1.5/24"}});
     let table = vec![

@@ -6,14 +6,15 @@
 use super::NetworkApi;
 use crate::gateway::http::status::ApiError;
 use crate::{
+    backing_name::BackingName,
     error_chain::chain,
     network::{LABEL_NODE_LOCAL, Networks, OPTION_NETWORK},
 };
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize as _;
 use serde_json::Value;
-use swarm_types::{Ipam, Network, SCOPE_SWARM};
+use swarm_engine_api::decode_value;
+use swarm_types::{Network, SCOPE_SWARM};
 
 pub(crate) const BACKING_NETWORK_LABEL: &str = "com.docker.swarm.network";
 
@@ -31,20 +32,36 @@ impl BackingNetwork {
     /// engine.
     pub(crate) fn of(network: &Value) -> Option<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let cluster_id = network["Options"][OPTION_NETWORK].as_str()?.to_owned();
-        let described = serde_json::from_str(&text(&network["Labels"][LABEL_NODE_LOCAL])).ok();
-        let node_local = described.map(|described| Network {
-            ipam: Ipam::deserialize(&network["IPAM"]).unwrap_or_default(),
-            ..described
-        });
+        let engine_name = text(&network["Name"]);
+        let config_from = text(&network["ConfigFrom"]["Network"]);
 
-        Some(Self {
-            engine_id: text(&network["Id"]),
-            engine_name: text(&network["Name"]),
-            cluster_id,
-            node_local,
-        })
+        let (cluster_id, node_local) = match BackingName::of_configured(&engine_name, &config_from)
+        {
+            Some(name) => (name.id.to_string(), Some(describe_configured(network, name))),
+            None => (network["Options"][OPTION_NETWORK].as_str()?.to_owned(), read_label(network)),
+        };
+
+        Some(Self { engine_id: text(&network["Id"]), engine_name, cluster_id, node_local })
     }
+}
+
+/// All settings of such a network come from the engine.
+fn describe_configured(network: &Value, name: BackingName<'_>) -> Network {
+    Network {
+        name: name.name.to_owned(),
+        id: name.id.to_string(),
+        scope: SCOPE_SWARM.to_owned(),
+        // An engine before 28 does not show it.
+        enable_ipv4: network["EnableIPv4"] != false,
+        containers: None,
+        ..decode_value(network.clone()).unwrap_or_default()
+    }
+}
+
+fn read_label(network: &Value) -> Option<Network> {
+    let described = serde_json::from_str(network["Labels"][LABEL_NODE_LOCAL].as_str()?).ok()?;
+    let ipam = decode_value(network["IPAM"].clone()).unwrap_or_default();
+    Some(Network { ipam, ..described })
 }
 
 #[derive(Debug, Default)]
@@ -111,7 +128,7 @@ pub(crate) fn is_hidden_network(network: &Value) -> bool {
 
 /// Whether a network of the engine belongs to dockerd's own swarm. During an adoption a cluster
 /// network has the same name.
-pub(crate) fn is_of_docker_swarm(network: &Value) -> bool {
+fn is_of_docker_swarm(network: &Value) -> bool {
     network["Scope"] == SCOPE_SWARM
 }
 

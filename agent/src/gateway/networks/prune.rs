@@ -3,11 +3,12 @@
 //! The engine must keep backing networks, because a container may be about to use one. A `label!`
 //! filter excludes them. But the engine excludes only networks that match all `label!` values, so
 //! the gateway removes the networks itself if the client also sends one. It does so beside
-//! dockerd's own swarm too, whose networks must stay.
+//! dockerd's own swarm too, whose networks must stay, and beside a backing network with `ConfigFrom`,
+//! which cannot have the label.
 
 use super::{
     NetworkApi,
-    backing::{BACKING_NETWORK_LABEL, is_hidden_network, is_of_docker_swarm, read_list},
+    backing::{BACKING_NETWORK_LABEL, is_hidden_network, read_list},
     is_predefined,
 };
 use crate::gateway::backends::engine::PassThrough as _;
@@ -54,6 +55,13 @@ fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> 
     !is_kept && is_old_enough && has_required_labels && !is_excluded
 }
 
+/// The engine prunes no config-only network.
+fn is_hidden_without_label(network: &Value) -> bool {
+    is_hidden_network(network)
+        && network["ConfigOnly"] != true
+        && !has_all(&network["Labels"], &[BACKING_NETWORK_LABEL])
+}
+
 impl NetworkApi {
     /// A cluster error does not fail the request, because `docker system prune` would then skip the
     /// images.
@@ -68,7 +76,7 @@ impl NetworkApi {
         };
 
         let prunes_itself = !filters.words("label!").is_empty()
-            || self.engine_networks().await?.iter().any(is_of_docker_swarm);
+            || self.engine_networks().await?.iter().any(is_hidden_without_label);
         // With the unmatchable label the engine removes nothing, but still validates the filters.
         let query = if prunes_itself {
             filters.query_with("label", UNMATCHABLE_LABEL)

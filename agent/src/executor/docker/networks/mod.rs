@@ -16,6 +16,7 @@ use super::{
     restricted::networks::{HOST_NETWORK, hostname_scope},
 };
 use crate::{
+    backing_name::BackingName,
     blocking::run_blocking,
     executor::{Attachment, ContainerConfig, ExecutorError, ExecutorFuture},
     network::{
@@ -24,7 +25,7 @@ use crate::{
     },
     task_labels::LABEL_TASK_ID,
 };
-use node_local::LABEL_OWNER;
+use node_local::{LABEL_OWNER, has_config_source};
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::PathBuf,
@@ -247,8 +248,9 @@ impl DockerExecutor {
         let is_other = |network: &Network, id: &str| {
             network.name.as_deref() == Some(desired.name) && network.id.as_deref() != Some(id)
         };
-        let is_name_free =
-            desired.stack.is_none() && !present.iter().any(|network| is_other(network, ""));
+        let needs_long_name =
+            desired.stack.is_some() || desired.node_local.is_some_and(has_config_source);
+        let is_name_free = !needs_long_name && !present.iter().any(|network| is_other(network, ""));
 
         // A worker of Docker's swarm creates an overlay only when a task needs it, and then needs
         // its name.
@@ -265,7 +267,9 @@ impl DockerExecutor {
         // A local network, a removed cluster network, Docker's swarm or another agent has the name,
         // so ours gets a unique suffix.
         let stack = desired.stack.map(|stack| format!(".{stack}")).unwrap_or_default();
-        let name = format!("{}.{}.{}{stack}", desired.name, self.driver.name, desired.id);
+        let long_name =
+            BackingName { name: desired.name, owner: &self.driver.name, id: desired.id };
+        let name = format!("{long_name}{stack}");
         self.create_network(&desired, &name).await?;
         Ok(name)
     }
@@ -294,11 +298,7 @@ impl DockerExecutor {
         name: &str,
     ) -> Result<String, ExecutorError> {
         let mut request = match desired.node_local {
-            Some(network) => node_local::create_request(
-                network,
-                &self.driver.name,
-                &self.engine.list_networks().await?,
-            )?,
+            Some(network) => node_local::create_request(network, &self.driver.name),
             None => NetworkCreateRequest {
                 driver: Some(self.driver.name.clone()),
                 ipam: Some(Ipam { driver: Some("null".to_owned()), ..Ipam::default() }),
@@ -308,14 +308,8 @@ impl DockerExecutor {
 
         request.name = name.to_owned();
         request.internal = Some(desired.internal);
-        request
-            .options
-            .get_or_insert_default()
-            .insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
-        let labels = request.labels.get_or_insert_default();
-        labels.insert(LABEL.to_owned(), desired.id.to_string());
-        if let Some(stack) = desired.stack {
-            labels.insert(LABEL_STACK.to_owned(), stack.to_owned());
+        if request.config_from.is_none() {
+            mark_as_backing(&mut request, desired);
         }
 
         let driver = request.driver.clone().unwrap_or_default();
@@ -390,6 +384,16 @@ impl DockerExecutor {
 
     /// Returns `None` unless this agent has created the network.
     fn as_managed(&self, network: &Network) -> Option<ObservedNetwork> {
+        let config_from = network.config_from.as_ref().and_then(|from| from.network.as_deref());
+        let configured =
+            BackingName::of_configured(network.name.as_deref()?, config_from.unwrap_or_default());
+        if let Some(BackingName { owner, id, .. }) = configured
+            && owner == self.driver.name
+        {
+            let engine_id = network.id.clone()?;
+            return Some(ObservedNetwork { id: engine_id, network: Some(id), is_node_local: true });
+        }
+
         let is_node_local = network.labels.as_ref().and_then(|labels| labels.get(LABEL_OWNER))
             == Some(&self.driver.name);
         if !is_node_local && network.driver.as_ref() != Some(&self.driver.name) {
@@ -544,6 +548,17 @@ struct DesiredNetwork<'a> {
     /// See [`LABEL_STACK`].
     stack: Option<&'a str>,
     node_local: Option<&'a swarm_types::Network>,
+}
+
+fn mark_as_backing(request: &mut NetworkCreateRequest, desired: &DesiredNetwork<'_>) {
+    let options = request.options.get_or_insert_default();
+    options.insert(OPTION_NETWORK.to_owned(), desired.id.to_string());
+
+    let labels = request.labels.get_or_insert_default();
+    labels.insert(LABEL.to_owned(), desired.id.to_string());
+    if let Some(stack) = desired.stack {
+        labels.insert(LABEL_STACK.to_owned(), stack.to_owned());
+    }
 }
 
 /// Whether the container is standalone and is attached to the network, or will be when it starts.

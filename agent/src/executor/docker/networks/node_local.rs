@@ -1,17 +1,14 @@
 //! Supports node-local networks: cluster networks with a driver of the engine, such as macvlan,
 //! ipvlan or bridge.
 //!
-//! The engine rejects labels and options next to `ConfigFrom`, and the agent needs both to
-//! recognize its networks. The agent therefore copies the settings of the config-only network
-//! itself.
+//! Only the engine can apply a config-only network, because its API does not show the subnets of
+//! one. It rejects labels and options next to `ConfigFrom`, so such a network has a
+//! [`BackingName`](crate::backing_name::BackingName) instead.
 
-use crate::{
-    executor::ExecutorError,
-    network::{LABEL_NODE_LOCAL, OPTION_ADDRESS},
-};
+use crate::network::{LABEL_NODE_LOCAL, OPTION_ADDRESS};
 use std::{collections::HashMap, net::IpAddr, path::PathBuf};
 use swarm_engine::models::{
-    ContainerInspectResponse, EndpointSettings, Ipam, IpamConfig, Network as EngineNetwork,
+    ConfigReference, ContainerInspectResponse, EndpointSettings, Ipam, IpamConfig,
     NetworkCreateRequest,
 };
 use swarm_types::Network;
@@ -20,45 +17,40 @@ use swarm_types::Network;
 /// engine.
 pub(crate) const LABEL_OWNER: &str = "com.docker.swarm.network.owner";
 
-/// Returns the driver's settings for a new engine network. `present` lists the engine's networks.
-pub(crate) fn create_request(
-    network: &Network,
-    owner: &str,
-    present: &[EngineNetwork],
-) -> Result<NetworkCreateRequest, ExecutorError> {
-    let mut network = network.clone();
-    let ipam = match network.config_from.network.as_str() {
-        "" => Some(engine_ipam(&network.ipam)),
-        name => {
-            let config = present.iter().find(|config| {
-                config.config_only == Some(true) && config.name.as_deref() == Some(name)
-            });
-            let config = config.ok_or_else(|| {
-                ExecutorError::Rejected(format!("configuration network {name:?} does not exist"))
-            })?;
-
-            network.options.extend(config.options.clone().unwrap_or_default());
-            network.labels.extend(config.labels.clone().unwrap_or_default());
-            network.enable_ipv6 = config.enable_ipv6.unwrap_or_default();
-            config.ipam.clone()
-        }
-    };
-
-    let description = serde_json::to_string(&network).expect("a network is plain JSON");
-    Ok(NetworkCreateRequest {
-        driver: Some(network.driver),
+/// Returns the driver's settings for a new engine network.
+pub(crate) fn create_request(network: &Network, owner: &str) -> NetworkCreateRequest {
+    let common = NetworkCreateRequest {
+        driver: Some(network.driver.clone()),
         // Otherwise a plugin of global scope would give each host a network of its own, with the
         // same addresses.
         scope: Some("local".to_owned()),
-        ipam,
+        ..NetworkCreateRequest::default()
+    };
+
+    if has_config_source(network) {
+        let source = ConfigReference { network: Some(network.config_from.network.clone()) };
+        return NetworkCreateRequest {
+            config_from: Some(source),
+            attachable: Some(network.attachable),
+            ..common
+        };
+    }
+
+    let description = serde_json::to_string(network).expect("a network is plain JSON");
+    NetworkCreateRequest {
+        ipam: Some(engine_ipam(&network.ipam)),
         enable_ipv6: Some(network.enable_ipv6),
-        options: Some(network.options.into_iter().collect()),
+        options: Some(network.options.clone().into_iter().collect()),
         labels: Some(HashMap::from([
             (LABEL_OWNER.to_owned(), owner.to_owned()),
             (LABEL_NODE_LOCAL.to_owned(), description),
         ])),
-        ..NetworkCreateRequest::default()
-    })
+        ..common
+    }
+}
+
+pub(super) fn has_config_source(network: &Network) -> bool {
+    !network.config_from.network.is_empty()
 }
 
 fn engine_ipam(ipam: &swarm_types::Ipam) -> Ipam {
@@ -127,4 +119,60 @@ fn mesh_reply_routes(
 
     let namespace = PathBuf::from(settings.sandbox_key.as_ref()?);
     Some((namespace, routes))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::executor::docker::networks::DesiredNetwork;
+    use crate::executor::docker::{DockerExecutor, stub_dockerd};
+    use serde_json::{Value, json};
+    use swarm_engine::models::Network as EngineNetwork;
+    use swarm_types::{Network, NetworkId};
+    use tokio::sync::watch;
+
+    const NETWORKS: &str = include_str!("../../../../tests/engine-29.10.2/networks.json");
+
+    #[tokio::test]
+    async fn the_engine_applies_a_config_only_network_once_for_each_cluster_network() {
+        let (created_tx, created_rx) = watch::channel(Vec::<Value>::new());
+        let (dir, address) = stub_dockerd::engine(move |request| {
+            let (head, body) = request.split_once("\r\n\r\n").unwrap();
+            let response = if head.starts_with("POST") {
+                created_tx.send_modify(|all| all.push(serde_json::from_str(body).unwrap()));
+                r#"{"Id":"new"}"#
+            } else if head.contains("/networks") {
+                NETWORKS
+            } else {
+                r#"{"ApiVersion":"1.57"}"#
+            };
+            (200, response.to_owned())
+        });
+        let executor = DockerExecutor::connect(&address, "sw01abcd", dir.path()).unwrap();
+        let present: Vec<EngineNetwork> = serde_json::from_str(NETWORKS).unwrap();
+        let network = json!({"Driver": "macvlan", "ConfigFrom": {"Network": "settings"}});
+        let network: Network = serde_json::from_value(network).unwrap();
+
+        for (name, id) in
+            [("lan", "0123456789abcdefghijklmno"), ("dmz", "1123456789abcdefghijklmno")]
+        {
+            let id = NetworkId::parse(id).unwrap();
+            let node_local = Some(&network);
+            let desired = DesiredNetwork { id, name, internal: false, node_local, stack: None };
+
+            let engine_name = executor.ensure_one(desired, &present).await.unwrap();
+
+            assert_eq!(engine_name, format!("{name}.sw01abcd.{id}"));
+        }
+
+        // The engine already has `lan`.
+        let request = json!({
+            "Name": "dmz.sw01abcd.1123456789abcdefghijklmno",
+            "Driver": "macvlan",
+            "Scope": "local",
+            "Internal": false,
+            "Attachable": false,
+            "ConfigFrom": {"Network": "settings"},
+        });
+        assert_eq!(*created_rx.borrow(), [request]);
+    }
 }
