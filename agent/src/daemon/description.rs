@@ -5,7 +5,8 @@
 //! engine that is slow but answers pings.
 //!
 //! A node also has no session while its engine is Podman, or cannot reach the agent's network
-//! driver.
+//! driver. With an unsupported release of Docker it keeps its session and receives no new tasks,
+//! because its containers may still run.
 
 use crate::{
     chain,
@@ -15,7 +16,8 @@ use crate::{
     watch_ext::send_if_changed,
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
-use swarm_types::{GenericResource, Labels, NodeDescription};
+use swarm_engine_settings::require_supported_release;
+use swarm_types::{EngineDescription, GenericResource, Labels, NodeDescription};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -63,14 +65,12 @@ impl DescriptionLoop {
             let force = std::mem::take(&mut has_reconnected) || failing_since.is_some();
             let started_at = Instant::now();
             let pause = match self.describe(force, failing_since.unwrap_or(started_at)).await {
-                Ok(description) => {
+                Ok(mut description) => {
                     if failing_since.take().is_some() {
                         tracing::info!("the engine responds again");
                     }
                     last_response.send_replace(Instant::now());
-                    if send_if_changed(&self.driver_fault, String::new()) {
-                        tracing::info!("the engine reaches the network driver again");
-                    }
+                    self.judge_release(&mut description.engine);
 
                     self.publish(description).await;
                     (PAUSE_FACTOR * started_at.elapsed())
@@ -125,6 +125,21 @@ impl DescriptionLoop {
             result = &mut described => return result,
         }
         described.await
+    }
+
+    fn judge_release(&self, engine: &mut EngineDescription) {
+        let Err(unsupported) = require_supported_release(&engine.engine_version) else {
+            if send_if_changed(&self.driver_fault, String::new()) {
+                tracing::info!("this node is ready for tasks again");
+            }
+            return;
+        };
+
+        engine.unresponsive = true;
+        let fault = format!("{unsupported}. {}", unsupported.advice());
+        if send_if_changed(&self.driver_fault, fault.clone()) {
+            tracing::error!(error = fault, "this host gets no new tasks");
+        }
     }
 
     /// Pings the engine while a description is late.
@@ -215,7 +230,10 @@ fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::executor::fake::FakeEngine;
+    use crate::executor::{
+        docker::{DockerExecutor, stub_dockerd},
+        fake::FakeEngine,
+    };
 
     #[test]
     fn a_host_reports_only_the_addresses_that_other_machines_reach() {
@@ -289,6 +307,40 @@ mod tests {
                 current.borrow().as_ref().expect("a slow engine is not down").engine.unresponsive,
                 is_unresponsive
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_whose_engine_becomes_an_aborting_release_stays_up_without_new_tasks() {
+        let (release_tx, release_rx) = watch::channel("");
+        let (dir, address) = stub_dockerd::engine(move |request| {
+            let info =
+                serde_json::json!({"ApiVersion": "1.52", "ServerVersion": *release_rx.borrow()});
+            (if request.starts_with("GET") { 200 } else { 500 }, info.to_string())
+        });
+        let (disconnects_tx, engine_disconnects_rx) = watch::channel(0);
+        let (description, mut description_rx) = watch::channel(None);
+        let (driver_fault, fault_rx) = watch::channel(String::new());
+        let run = DescriptionLoop {
+            executor: Arc::new(DockerExecutor::connect(&address, "sw", dir.path()).unwrap()),
+            engine_disconnects_rx,
+            hostname: "h1".into(),
+            labels: Labels::default(),
+            generic_resources: Vec::new(),
+            description,
+            driver_fault,
+        };
+        tokio::spawn(run.run());
+
+        for (release, is_refused) in [("28.5.2", false), ("29.0.2", true), ("29.0.3", false)] {
+            release_tx.send_replace(release);
+            disconnects_tx.send_modify(|count| *count += 1);
+
+            description_rx.changed().await.unwrap();
+
+            let engine = description_rx.borrow().clone().expect("the node stays up").engine;
+            assert_eq!((&*engine.engine_version, engine.unresponsive), (release, is_refused));
+            assert_eq!(fault_rx.borrow().contains("Docker Engine 29.0.2 crashes"), is_refused);
         }
     }
 }

@@ -29,7 +29,7 @@ use swarm_dataplane::{
     HostForwarding, KernelFeatures, Prefix, TrackedConnections, Underlay, UnexplainedForwarding,
 };
 use swarm_engine::{Engine, EngineError, Patience};
-use swarm_engine_settings::{UnsupportedEngine, require_docker};
+use swarm_engine_settings::require_supported_engine;
 use swarm_pki::ClockFault;
 use swarm_template::human;
 use swarm_types::{Finding, NodeId, Severity};
@@ -37,8 +37,6 @@ use swarm_types::{Finding, NodeId, Severity};
 /// Shorter than the time for which a manager waits for the findings.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(8);
 const INFO_BYTES_MAX: usize = 16 << 20;
-/// Docker Engine 20.10 is the only release with this major version.
-const ENGINE_MAJOR_MIN: u32 = 20;
 /// A manager rejects additions below this.
 const DISK_BYTES_MIN: u64 = 64 << 20;
 /// A large image no longer fits below this.
@@ -193,20 +191,11 @@ impl HostChecks {
 }
 
 fn check_engine(info: &Value) -> Finding {
-    if let Err(other) = require_docker(info) {
-        return Finding::error("engine", other.to_string(), UnsupportedEngine::ADVICE);
+    if let Err(unsupported) = require_supported_engine(info) {
+        return Finding::error("engine", unsupported.to_string(), unsupported.advice());
     }
 
     let version = info["ServerVersion"].as_str().unwrap_or_default();
-    let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
-    if major.is_some_and(|major| major < ENGINE_MAJOR_MIN) {
-        return Finding::error(
-            "engine",
-            format!("Docker Engine {version} is too old"),
-            "Install 20.10 or later",
-        );
-    }
-
     Finding::ok("engine", format!("Docker Engine {version} responds"))
 }
 
@@ -422,9 +411,10 @@ mod tests {
     use Severity::{Error, Ok, Warning};
 
     #[test]
-    fn an_old_engine_is_an_error() {
+    fn an_unsupported_engine_is_an_error() {
         let check = |version| check_engine(&serde_json::json!({"ServerVersion": version})).severity;
-        assert_eq!(["20.10.24+dfsg1", "29.0.1", "dev", "19.03.15"].map(check), [Ok, Ok, Ok, Error]);
+        assert_eq!(["20.10.24+dfsg1", "29.0.3", "dev"].map(check), [Ok; 3]);
+        assert_eq!(["19.03.15", "29.0.1"].map(check), [Error; 2]);
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! Decides from its facts whether a host can become a node.
 
 use crate::facts::{EngineFacts, HostFacts};
-use swarm_engine_settings::{UnsupportedEngine, require_docker};
+use swarm_engine_settings::require_supported_engine;
 
 /// Two hosts then differ by at most a minute, which the managers tolerate.
 const CLOCK_OFFSET_SECONDS_MAX: u64 = 30;
-const OLDEST_ENGINE: [u32; 2] = [20, 10];
 
 pub(crate) fn find_problems(facts: &HostFacts, beside_docker_swarm: bool) -> Vec<String> {
     if facts.membership().is_some() {
@@ -42,14 +41,8 @@ pub(crate) fn find_engine_problem(
     engine: &EngineFacts,
     beside_docker_swarm: bool,
 ) -> Option<String> {
-    if let Err(other) = require_docker(&engine.info) {
-        return Some(format!("{other}. {}", UnsupportedEngine::ADVICE));
-    }
-
-    let version: Vec<u32> =
-        engine.version.split('.').take(2).map_while(|part| part.parse().ok()).collect();
-    if version.len() == 2 && version.as_slice() < OLDEST_ENGINE.as_slice() {
-        return Some(format!("Docker {} is too old; upgrade it to 20.10 or later", engine.version));
+    if let Err(unsupported) = require_supported_engine(&engine.info) {
+        return Some(format!("{unsupported}. {}", unsupported.advice()));
     }
 
     if engine.is_in_swarm && !beside_docker_swarm {
@@ -139,11 +132,12 @@ mod tests {
     #[test]
     fn the_engine_must_be_recent_and_outside_swarm_mode() {
         let check = |version: &str, is_in_swarm, beside| {
-            let engine =
-                EngineFacts { version: version.into(), is_in_swarm, ..EngineFacts::default() };
+            let info = serde_json::json!({"ServerVersion": version});
+            let engine = EngineFacts { version: version.into(), is_in_swarm, info };
             find_engine_problem(&engine, beside)
         };
         assert!(check("19.03.15", false, false).unwrap().contains("too old"));
+        assert!(check("29.0.2", false, true).unwrap().ends_with("29.0.3 or later"));
         assert!(check("28.5.2", true, false).unwrap().contains("swarm adopt"));
         assert_eq!(check("20.10.24+dfsg1", true, true), None);
     }

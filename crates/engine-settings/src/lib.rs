@@ -14,7 +14,7 @@
 //! - `config.rs` merges the flags and the file, and `process.rs` reads them on this host.
 //! - `table.rs` has a row for each flag of `dockerd --help`.
 //! - `id_mapping.rs` translates users and groups under `userns-remap`.
-//! - `product.rs` recognizes an engine that is not Docker's.
+//! - `product.rs` recognizes an engine that cannot run tasks: Podman, and some releases of Docker.
 
 mod config;
 mod id_mapping;
@@ -25,5 +25,7 @@ mod table;
 pub use config::{CommandLine, ConfigError, DaemonConfig, DnsDefaults};
 pub use id_mapping::{IdKind, IdMapping, IdMappingError};
 pub use process::{DaemonProcess, read_config, read_pid_file};
-pub use product::{UnsupportedEngine, require_docker};
+pub use product::{
+    UnsupportedEngine, require_docker, require_supported_engine, require_supported_release,
+};
 pub use table::{Caveat, is_known_flag};

@@ -1,12 +1,13 @@
-//! Keeps a host out of a swarm if its engine is Podman, or a dockerd in swarm mode. Both swarms
-//! would claim the same ports. Only `swarm adopt` skips the check, because it hands those ports over.
+//! Keeps a host out of a swarm if its engine cannot run tasks, or is a dockerd in swarm mode. Both
+//! swarms would claim the same ports. Only `swarm adopt` skips the check, because it hands those
+//! ports over.
 
 use crate::gateway::http::status::ApiError;
 use crate::{error_chain::chain, membership::NodeView};
 use http::StatusCode;
 use serde_json::Value;
 use swarm_engine::{Engine, Patience};
-use swarm_engine_settings::{UnsupportedEngine, require_docker};
+use swarm_engine_settings::require_supported_engine;
 
 const INFO_BYTES_MAX: usize = 16 << 20;
 
@@ -37,8 +38,8 @@ pub(super) async fn require_usable_engine(
 }
 
 fn check_product(info: &Value) -> Result<(), ApiError> {
-    require_docker(info).map_err(|other| {
-        let message = format!("{other}. {}.", UnsupportedEngine::ADVICE);
+    require_supported_engine(info).map_err(|unsupported| {
+        let message = format!("{unsupported}. {}.", unsupported.advice());
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
     })
 }
