@@ -70,6 +70,7 @@ fn list_scenarios() -> Vec<Scenario> {
         compatibility::docker_cli::scenarios,
         compatibility::swarm_cli::scenarios,
         hosts::scenarios,
+        smoke::later_engine::scenarios,
         smoke::scenarios,
         operations::doctor::scenarios,
         operations::metrics::scenarios,

@@ -70,7 +70,10 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
 }
 
 pub(crate) fn set_up() -> Result<Cluster> {
-    let cluster = Cluster::formed(3, 0)?;
+    with_proxy(Cluster::formed(3, 0)?)
+}
+
+pub(crate) fn with_proxy(cluster: Cluster) -> Result<Cluster> {
     swarm_stdout(&cluster, "update --proxy=on")?;
     let root =
         cluster.until("the CA for routes", TIMEOUT, || swarm_stdout(&cluster, "route ca"))?;

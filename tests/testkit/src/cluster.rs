@@ -13,6 +13,7 @@ use crate::daemon::tail;
 use crate::faults::FaultInjector;
 use crate::host::Host;
 use crate::http::{Request, Response};
+use crate::later_engine::LaterEngine;
 use crate::output::Output;
 use crate::testbed::Testbed;
 use crate::wait;
@@ -39,6 +40,7 @@ pub struct Cluster {
     // The order of the fields matters: the agents are dropped before the testbed.
     agents: Vec<AgentProcess>,
     injectors: Vec<FaultInjector>,
+    later_engines: Vec<LaterEngine>,
     testbed: Testbed,
 }
 
@@ -60,7 +62,7 @@ impl Cluster {
             .iter()
             .map(|host| AgentProcess::start(host, options(host)))
             .collect::<Result<_>>()?;
-        Ok(Self { agents, injectors: Vec::new(), testbed })
+        Ok(Self { agents, injectors: Vec::new(), later_engines: Vec::new(), testbed })
     }
 
     /// Like [`Cluster::on`], but [faults](Cluster::faults) can be injected into the agents and
@@ -78,7 +80,25 @@ impl Cluster {
             )
         };
         let agents = testbed.hosts().iter().zip(&injectors).map(start).collect::<Result<_>>()?;
-        Ok(Self { agents, injectors, testbed })
+        Ok(Self { agents, injectors, later_engines: Vec::new(), testbed })
+    }
+
+    /// Like [`Cluster::on`], with a [`LaterEngine`] between each agent and its dockerd.
+    /// `oldest_minor` returns the first API version that the stand-in of a host accepts.
+    pub fn with_later_engines(testbed: Testbed, oldest_minor: fn(&Host) -> u32) -> Result<Self> {
+        let later_engines: Vec<_> = testbed
+            .hosts()
+            .iter()
+            .map(|host| LaterEngine::start(host, oldest_minor(host)))
+            .collect::<Result<_>>()?;
+
+        let mut cluster = Self::with_options(testbed, |host| AgentOptions {
+            docker_host: Some(later_engines[usize::from(host.number()) - 1].url()),
+            ..AgentOptions::default()
+        })?;
+
+        cluster.later_engines = later_engines;
+        Ok(cluster)
     }
 
     /// Returns the fault injector of a host's agent and manager. Panics unless the cluster comes

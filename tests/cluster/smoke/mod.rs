@@ -1,5 +1,7 @@
 //! The promises of the README on one cluster. `make test` runs it, so it uses no downloaded tool.
 
+pub(crate) mod later_engine;
+
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1, WEB_2};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
