@@ -16,6 +16,7 @@
 
   const source = live("backups", tableParams);
   const settings = $derived(source.value?.Settings);
+  const deletedData = $derived(settings?.DeletedData);
   const columns = { Data: "name", State: "state", "Last backup": "", Size: "", Verified: "", ...(can("deploy") && { Actions: "" }) };
 
   function describeKind({ ID, Kind, Node, Stack }: BackupSourceStatus) {
@@ -46,9 +47,10 @@
     <Prose text="The cluster takes no backups. Its admin starts them with `swarm backup enable URL --key-file FILE`." />
   </p>
 {/if}
-{#if settings?.DeletedData}
-  {@const { Severity, Message, Advice } = settings.DeletedData}
-  <p class={Severity === "ok" ? "muted" : "notice warn"}><Prose text={`${capitalize(Message)}. ${Advice}.`} /></p>
+{#if deletedData}
+  <p class={deletedData.Severity === "ok" ? "muted" : "notice warn"}>
+    <Prose text={`${capitalize(deletedData.Message)}. ${deletedData.Advice}.`} />
+  </p>
 {/if}
 {#if settings}
   <BackupRuns />
