@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases tutorial backups upgrades acme engines sso containerd wireguard packages guests arm64"
+all_parts="test seeds endurance compose traefik chaos data databases tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
 engine_seeds=${SWARM_ENGINE_SEEDS:-0..8}
@@ -153,6 +153,10 @@ run_guests() {
 	result=0
 	for script in forwarding guests; do step "guests: $script" sh "tests/system/$script.sh" || result=1; done
 	return "$result"
+}
+
+run_selinux() {
+	sh scripts/setup.sh systemd emulator && ensure_packages && sh tests/system/selinux.sh
 }
 
 run_arm64() {

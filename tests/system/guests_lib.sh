@@ -6,6 +6,7 @@
 expect_seconds=1200
 poll_seconds=2
 system=$roots/guest
+kernel_options=
 # A guest reads the cycle counter of this machine. If it measures the frequency itself on busy cores, its clock can run many times too fast.
 tsc_khz=$(awk '/^bogomips/ { printf "%d", $3 * 500; exit }' /proc/cpuinfo)
 
@@ -31,6 +32,9 @@ create_system() {
 	} >"$system.log" 2>&1 || fail "could not install Debian, see $system.log"
 }
 
+# A script may define this again. It changes the files of a guest in $work/root before they become its disk.
+prepare_root() { :; }
+
 # usage: create_guests NUMBER...
 create_guests() {
 	mkdir -p "$roots"
@@ -46,6 +50,7 @@ create_guests() {
 			>"$work/root/etc/systemd/network/lan.network"
 		printf 'Host h%s\nHostName 192.0.2.%s\n' "$number" "$number" >>"$work/ssh_config"
 		mkdir "$work/h$number"
+		prepare_root
 		mkfs.ext4 -q -d "$work/root" "$work/h$number/disk" 2500M >/dev/null
 		ip -n laptop tuntap add "h$number" mode tap
 		ip -n laptop link set "h$number" master lan up
@@ -60,7 +65,7 @@ power_on() {
 		laptop qemu-system-x86_64 -accel tcg -cpu Westmere -m 1024 -nodefaults -display none -device virtio-rng-pci \
 			-serial "file:$work/h$each/console.log" -pidfile "$work/h$each/pid" \
 			-kernel "$system"/boot/vmlinuz-* -initrd "$system"/boot/initrd.img-* \
-			-append "root=/dev/vda ro console=ttyS0 mitigations=off norandmaps no_timer_check tsc=reliable tsc_early_khz=$tsc_khz quiet" \
+			-append "root=/dev/vda ro console=ttyS0 mitigations=off norandmaps no_timer_check tsc=reliable tsc_early_khz=$tsc_khz quiet $kernel_options" \
 			-drive "file=$work/h$each/disk,format=raw,if=virtio,cache=unsafe,throttling.iops-read=1000,throttling.bps-read=50000000" \
 			-netdev "tap,id=lan,ifname=h$each,script=no,downscript=no" \
 			-device "virtio-net-pci,netdev=lan,mac=52:54:00:00:00:0$each,romfile=" </dev/null &
