@@ -372,6 +372,10 @@ impl Member {
 
     /// Closes the session and removes all task containers. Restarts the session on failure.
     pub(crate) async fn clear(&mut self) -> Result<(), String> {
+        let in_session = self.worker.borrow().clone();
+        if let Some(worker) = in_session {
+            worker.withdraw_tasks().await;
+        }
         self.stop_session().await;
 
         let opened = self.worker.borrow().clone();

@@ -12,7 +12,7 @@ use super::{
     copies::NodeCopies,
     kept_health::RecoveryDelay,
     record::TaskRecord,
-    request_drain::wait_for_requests,
+    request_drain::{wait_for_requests, wait_for_withdrawal},
     sidecars::GroupRole,
     step::{Action, Observation, StepInput, TaskGoal, after_fatal_error},
     watcher::ENGINE_BACKOFF,
@@ -485,8 +485,13 @@ impl Actor {
                 return executor.stop(&id, grace).await;
             }
 
-            // An unhealthy task gets new requests until it has ended.
-            if !self.record.unhealthy {
+            if self.record.unhealthy {
+                wait_for_withdrawal(&self.context.networks, self.id, since).await;
+            }
+
+            // A hung task finishes no request, so the wait would only delay its successor.
+            let may_be_hung = self.record.unhealthy && !self.record.stale_socket;
+            if !may_be_hung {
                 wait_for_requests(
                     &*executor,
                     &self.context.networks,

@@ -19,6 +19,8 @@
 //! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends
 //!   it requests. Its stop signal then waits, for one grace period at most, until conntrack shows
 //!   no connection from a proxy (`worker/request_drain.rs`).
+//! - A task that the agent stops by itself is reported as exited first, so it leaves DNS, the load
+//!   balancers and the routes before its grace period (`TaskEntry::is_withdrawn`).
 //! - A primary becomes ready, running and shut down only after its sidecars (`worker/sidecars.rs`),
 //!   so updates, drains and moves wait for all of them.
 //! - The probe of `swarm.primary` runs beside the actor (`worker/role_probe.rs`), so it continues
@@ -103,6 +105,7 @@ pub struct WorkerHandle {
     generation: watch::Receiver<Generation>,
     changed: watch::Receiver<u64>,
     copy_reports_rx: watch::Receiver<copies::PendingReports>,
+    network_config_rx: watch::Receiver<NetworkConfig>,
 }
 
 impl WorkerHandle {
@@ -118,9 +121,10 @@ impl WorkerHandle {
         let (requests, received) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (reconciler, generation, changed) = Reconciler::open(config, executor).await?;
         let copy_reports_rx = reconciler.context.copies.reports_rx.clone();
+        let network_config_rx = reconciler.context.networks.clone();
 
         tokio::spawn(reconciler.run(received));
-        Ok(Self { requests, generation, changed, copy_reports_rx })
+        Ok(Self { requests, generation, changed, copy_reports_rx, network_config_rx })
     }
 
     /// Returns the generation of the last accepted assignment, or zero.
@@ -181,6 +185,16 @@ impl WorkerHandle {
     /// Empty after a shutdown.
     pub(crate) async fn running_tasks(&self) -> Vec<RunningTask> {
         self.call(Request::RunningTasks).await.unwrap_or_default()
+    }
+
+    /// Takes all tasks out of service before [`Self::clear`], while the session is still open. Waits
+    /// a few seconds at most. A failure of `clear` puts them back.
+    pub async fn withdraw_tasks(&self) {
+        let since = tokio::time::Instant::now();
+
+        for task in self.call(Request::WithdrawTasks).await.unwrap_or_default() {
+            request_drain::wait_for_withdrawal(&self.network_config_rx, task, since).await;
+        }
     }
 
     /// Stops and removes all containers of this node and deletes all records, when the node leaves

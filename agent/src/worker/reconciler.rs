@@ -60,6 +60,7 @@ pub(super) enum Request {
     WatchRuns(TaskId, oneshot::Sender<Option<watch::Receiver<ContainerRuns>>>),
     RunningTasks(oneshot::Sender<Vec<RunningTask>>),
     StandDown(oneshot::Sender<()>),
+    WithdrawTasks(oneshot::Sender<Vec<TaskId>>),
     Clear(oneshot::Sender<Result<(), WorkerError>>),
     Shutdown(oneshot::Sender<()>),
 }
@@ -327,6 +328,9 @@ impl Reconciler {
             Request::StandDown(reply_tx) => {
                 self.stand_down();
                 let _ = reply_tx.send(());
+            }
+            Request::WithdrawTasks(reply_tx) => {
+                let _ = reply_tx.send(self.withdraw_tasks());
             }
             Request::Clear(reply_tx) => {
                 let _ = reply_tx.send(self.clear().await);

@@ -1,4 +1,5 @@
-//! Delays the stop signal of a routed task until the proxies have closed their connections to it.
+//! Delays the stop signal of a task until it is out of service, and the proxies have closed their
+//! connections to it.
 //!
 //! A proxy keeps no idle connection to a task that is out of service, so each connection carries a
 //! request or a stream.
@@ -9,7 +10,7 @@ use swarm_protocol::{MemberStanding, NetworkView, proxy::Readiness};
 use swarm_types::{ServiceId, TaskId};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// Each poll lists all connections of the task's network on this node.
@@ -17,6 +18,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Bounds the wait while no other task serves. The proxies hold new requests meanwhile, and their
 /// limit allows for this time.
 const LAST_TASK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The managers wait as long for the nodes before a stop of their own.
+const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Precedes a stop that this agent has decided and reported. Waits until the managers have taken the
+/// task out of this node's tables, which all nodes receive together. Cancel-safe.
+pub(super) async fn wait_for_withdrawal(
+    network_config_rx: &watch::Receiver<NetworkConfig>,
+    task: TaskId,
+    since: Instant,
+) {
+    let mut network_config_rx = network_config_rx.clone();
+    let withdrawal = network_config_rx.wait_for(|config| !is_listed(config, task));
+
+    if timeout_at(since + WITHDRAWAL_WAIT_MAX, withdrawal).await.is_err() {
+        tracing::warn!(%task, "the task stops before a manager has taken it out of service");
+    }
+}
+
+fn is_listed(config: &NetworkConfig, task: TaskId) -> bool {
+    let Some(member) = config.member() else { return false };
+
+    let mut endpoints = member.view.tables.values().filter_map(|table| table.endpoints.get(&task));
+    endpoints.any(|endpoint| endpoint.is_listed())
+}
 
 /// Waits until `grace` after `since` at most. Returns at once for a task without a route.
 /// Cancel-safe.

@@ -65,6 +65,8 @@ pub(super) struct TaskEntry {
     watched_pid: Option<i64>,
     /// The process whose exit the kernel has reported.
     pub(super) exited_pid: Option<i64>,
+    /// The node is about to leave its swarm.
+    pub(super) is_leaving: bool,
 }
 
 impl TaskEntry {
@@ -107,6 +109,7 @@ impl TaskEntry {
             actor: None,
             watched_pid: None,
             exited_pid: None,
+            is_leaving: false,
         }
     }
 
@@ -116,7 +119,7 @@ impl TaskEntry {
         if status.state == TaskState::Running
             && let Some(container) = &mut status.container_status
         {
-            container.has_exited |= self.exited_pid == Some(container.pid);
+            container.has_exited |= self.is_withdrawn() || self.exited_pid == Some(container.pid);
         }
         status.claimed_role = self.probe.claimed_role();
         status.passed_probe = self.probe.passed_probe();
@@ -130,6 +133,12 @@ impl TaskEntry {
             status.timestamp = status.timestamp.max(earliest);
         }
         status
+    }
+
+    /// Whether the agent stops the container although the managers have not asked for that. Its
+    /// clients must leave now, because a hung process lasts for the whole grace period.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.record.unhealthy || self.is_leaving
     }
 
     /// Must follow each change of the task's assignment. Returns whether the managers have another

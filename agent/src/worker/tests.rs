@@ -21,6 +21,7 @@ mod predecessors;
 mod restarts;
 mod roles;
 mod sidecars;
+mod withdrawals;
 
 /// Long enough for all pending work to finish.
 const SETTLED: Duration = Duration::from_secs(120);

@@ -41,7 +41,11 @@ impl Reconciler {
         }
 
         let view = readmit_restarted_tasks(&self.view.networks, |id| {
-            let record = &self.tasks.get(&id)?.record;
+            let entry = self.tasks.get(&id)?;
+            let record = &entry.record;
+            if entry.is_withdrawn() {
+                return Some(false);
+            }
             if record.status.is_unhealthy() && record.status.is_up() {
                 return None;
             }
@@ -57,8 +61,8 @@ impl Reconciler {
     }
 }
 
-/// `serves` returns `None` for the task of another node, and for an unhealthy one. That task may
-/// not work, so it gets connections only if its service has no other.
+/// `serves` returns `None` for the task of another node, and for a kept one that is unhealthy. That
+/// task may not work, so it gets connections only if its service has no other.
 fn readmit_restarted_tasks(
     view: &NetworkView,
     serves: impl Fn(TaskId) -> Option<bool>,

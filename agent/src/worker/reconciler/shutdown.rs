@@ -4,10 +4,10 @@
 use super::Reconciler;
 use crate::executor::stop_and_remove_all;
 use crate::network::NetworkConfig;
-use crate::worker::{WorkerError, copies::NodeClaims, step::Observation};
+use crate::worker::{WorkerError, copies::NodeClaims, step::Observation, task_entry::Reporting};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{AgentView, AssignedTask, Assignment, Generation, PayloadCache, SharedSpec};
-use swarm_types::TaskState;
+use swarm_types::{TaskId, TaskState};
 use tokio::time::Instant;
 
 /// After this time an actor is aborted, even during a create or a start.
@@ -66,6 +66,25 @@ impl Reconciler {
         self.networks.send_replace(NetworkConfig::NoCluster);
     }
 
+    /// Returns the tasks that the managers will take out of service.
+    pub(super) fn withdraw_tasks(&mut self) -> Vec<TaskId> {
+        if !self.has_manager() {
+            return Vec::new();
+        }
+
+        self.set_leaving(true);
+        self.tasks.keys().copied().collect()
+    }
+
+    fn set_leaving(&mut self, is_leaving: bool) {
+        for (id, entry) in &mut self.tasks {
+            entry.is_leaving = is_leaving;
+            entry.update_probe(self.view.tasks.get(id), &self.context);
+            entry.reporting = Reporting::Due;
+        }
+        self.notify_reports_changed();
+    }
+
     pub(super) async fn clear(&mut self) -> Result<(), WorkerError> {
         self.halt_actors().await;
         let removed = match self.remove_all().await {
@@ -75,6 +94,7 @@ impl Reconciler {
         self.halting = false;
 
         if let Err(error) = removed {
+            self.set_leaving(false);
             for id in self.tasks.keys().copied().collect::<Vec<_>>() {
                 self.start_actor(id, Observation::Unknown);
             }

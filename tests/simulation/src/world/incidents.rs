@@ -3,6 +3,8 @@
 //! Random faults check only what must never happen. An incident also checks what must happen, for
 //! example that a crashed container runs again while no manager does.
 
+mod hung_task;
+
 use super::{
     HEAL_TIMEOUT, NODES, World,
     copies::{self, CopyRole, HostCopy},
@@ -50,7 +52,11 @@ pub(super) fn check_in_idle_cluster(world: &mut World, seed: u64) -> Result<(), 
     world.clients_stop.store(true, Ordering::Relaxed);
     steady_services::create(world)?;
 
-    run_incident(world, INCIDENTS[(seed - SEEDS.start) as usize % INCIDENTS.len()])
+    let index = (seed - SEEDS.start) as usize % INCIDENTS.len();
+    run_incident(world, INCIDENTS[index])?;
+
+    // One world of each round is enough, and the first incident leaves three managers.
+    if index == 0 { hung_task::check_withdrawal(world) } else { Ok(()) }
 }
 
 /// Omits the last incident. Its copy runs tasks for a while, which the rules of `data.rs` forbid.
