@@ -4,8 +4,8 @@ use std::io;
 use std::net::IpAddr;
 
 use netlink_packet_core::{
-    NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload,
-    NetlinkSerializable,
+    NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
+    NetlinkPayload, NetlinkSerializable,
 };
 use netlink_sys::{Socket, SocketAddr};
 
@@ -13,18 +13,19 @@ use netlink_sys::{Socket, SocketAddr};
 const HEADER: usize = 16;
 /// `NLA_TYPE_MASK`.
 const KIND: u16 = 0x3fff;
-/// The kernel sends at most 32 KiB per packet of a dump.
-const PACKET_BYTES_MAX: usize = 64 << 10;
+/// A host that starts many containers interrupts several dumps in a row. After this many, the
+/// listing fails.
+pub(crate) const DUMP_ATTEMPTS_MAX: usize = 100;
 
-/// Sends a request to the kernel, and passes each part of the response to `on_response`. Blocks.
+/// Sends a request to the kernel, and returns the parts of the response. Repeats a dump whose table
+/// has changed meanwhile. Blocks.
 ///
 /// `flags` must contain `NLM_F_DUMP` or `NLM_F_ACK`, because otherwise nothing ends the response.
 pub(crate) fn send_request<Response: NetlinkDeserializable>(
     socket: &Socket,
     request: impl NetlinkSerializable,
     flags: u16,
-    mut on_response: impl FnMut(Response),
-) -> io::Result<()> {
+) -> io::Result<Vec<Response>> {
     // The sequence number stays zero, because only one request is in flight.
     let mut request =
         NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::InnerMessage(request));
@@ -33,23 +34,45 @@ pub(crate) fn send_request<Response: NetlinkDeserializable>(
 
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
-    socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
 
-    // An error quotes the whole request.
-    let mut packet = vec![0; PACKET_BYTES_MAX + bytes.len()];
+    for _ in 0..DUMP_ATTEMPTS_MAX {
+        socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
+        if let Some(parts) = read_response(|| Ok(socket.recv_from_full()?.0))? {
+            return Ok(parts);
+        }
+    }
+    Err(io::Error::other("changes of the kernel's table have interrupted each dump"))
+}
+
+/// Returns `None` for an interrupted dump. It reads that to its end too, because the kernel refuses
+/// another dump on the socket until then.
+fn read_response<Response: NetlinkDeserializable>(
+    mut receive: impl FnMut() -> io::Result<Vec<u8>>,
+) -> io::Result<Option<Vec<Response>>> {
+    let mut parts = Vec::new();
+    let mut is_interrupted = false;
+
     loop {
-        let received = socket.recv(&mut packet, 0)?;
+        let packet = receive()?;
 
-        let mut rest = &packet[..received];
+        let mut rest = &packet[..];
         while !rest.is_empty() {
             let message =
                 NetlinkMessage::<Response>::deserialize(rest).map_err(io::Error::other)?;
             let length = usize::try_from(message.header.length).map_err(io::Error::other)?;
+            is_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
+
             match message.payload {
-                NetlinkPayload::InnerMessage(response) => on_response(response),
+                NetlinkPayload::InnerMessage(part) => parts.push(part),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                // A dump that fails in the middle has its error in the last message.
+                NetlinkPayload::Done(done) if done.code < 0 => {
+                    return Err(io::Error::from_raw_os_error(-done.code));
+                }
                 // An error without a code is the acknowledgement.
-                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(()),
+                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => {
+                    return Ok(if is_interrupted { None } else { Some(parts) });
+                }
                 _ => {}
             }
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
@@ -98,6 +121,30 @@ pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::devices::link_kinds::LinkSummary;
+    use netlink_packet_core::NLMSG_DONE;
+    use nix::libc::{EMSGSIZE, RTM_NEWLINK};
+
+    /// Reads a dump of one device, and returns the number of its entries.
+    fn read_dump(entry_flags: u16, end_code: i32) -> io::Result<Option<usize>> {
+        let message = |kind: u16, flags: u16, body: i32| {
+            let header = [&20_u32.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes()];
+            [&header.concat()[..], &[0; 8], &body.to_ne_bytes()].concat()
+        };
+        let mut packets =
+            [message(RTM_NEWLINK, entry_flags, 0), message(NLMSG_DONE, 0, end_code)].into_iter();
+
+        let parts = read_response::<LinkSummary>(|| Ok(packets.next().unwrap()));
+        assert_eq!(packets.len(), 0, "the socket must be ready for the next dump");
+        Ok(parts?.map(|parts| parts.len()))
+    }
+
+    #[test]
+    fn an_interrupted_or_failed_dump_is_no_result() {
+        assert_eq!(read_dump(0, 0).unwrap(), Some(1));
+        assert_eq!(read_dump(NLM_F_DUMP_INTR, 0).unwrap(), None);
+        assert_eq!(read_dump(0, -EMSGSIZE).unwrap_err().raw_os_error(), Some(EMSGSIZE));
+    }
 
     #[test]
     fn broken_messages_end_the_list() {

@@ -14,16 +14,14 @@ use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::{AddressFamily, rule::RuleMessage};
+use rtnetlink::packet_core::NLM_F_DUMP_INTR;
 use rtnetlink::proto::NetlinkProtoError;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth};
 
 use crate::desired::Family;
 use crate::error::Error;
+use crate::netlink::DUMP_ATTEMPTS_MAX;
 use crate::report::Report;
-
-/// A host that starts many containers interrupts several dumps in a row. After this many, the
-/// listing fails.
-const DUMP_ATTEMPTS_MAX: usize = 100;
 
 /// An rtnetlink connection.
 #[derive(Debug)]
@@ -68,13 +66,46 @@ impl Kernel {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
 
-        runtime.block_on(async {
-            let (connection, handle, _) = rtnetlink::new_connection().map_err(failed)?;
-            let driver = tokio::spawn(connection);
-            let result = work(&Self { handle }).await;
-            driver.abort();
-            result
-        })
+        runtime.block_on(async { work(&Self::connect()?).await })
+    }
+
+    /// The connection ends with its last handle, or with the runtime.
+    fn connect() -> Result<Self, Error> {
+        let (connection, handle, _) = rtnetlink::new_connection()
+            .map_err(|source| Error::Run { program: "netlink", source })?;
+
+        // The pending requests get the error that ends the connection.
+        tokio::spawn(connection);
+        Ok(Self { handle })
+    }
+
+    /// Returns the entries of a whole dump. `request` starts an attempt.
+    ///
+    /// The kernel marks a dump as interrupted if its table changes meanwhile, as when dockerd adds a
+    /// device. Such a dump may lack entries that have not changed, so it is repeated. The library
+    /// ends the stream at the mark, while the kernel still has the rest and refuses another dump on
+    /// that socket. Each repetition therefore has a new one.
+    pub(crate) async fn dump<T, S>(
+        &self,
+        what: &str,
+        mut request: impl FnMut(Handle) -> S,
+    ) -> Result<Vec<T>, Error>
+    where
+        S: Stream<Item = Result<T, rtnetlink::Error>>,
+    {
+        let mut handle = self.handle.clone();
+
+        for _ in 0..DUMP_ATTEMPTS_MAX {
+            match collect_entries(request(handle.clone())).await {
+                Err(rtnetlink::Error::IncompleteDump) => {}
+                Err(rtnetlink::Error::NetlinkError(error))
+                    if error.code.abs() == nix::libc::EBUSY => {}
+                result => return result.map_err(Error::netlink(what)),
+            }
+            handle = Self::connect()?.handle;
+        }
+
+        Err(Error::netlink(what)(rtnetlink::Error::IncompleteDump))
     }
 
     pub(crate) async fn links(&self) -> Result<BTreeMap<String, Link>, Error> {
@@ -82,16 +113,16 @@ impl Kernel {
     }
 
     pub(crate) async fn dump_links(&self) -> Result<Vec<LinkMessage>, Error> {
-        dump("list devices", || self.handle.link().dump().execute()).await
+        self.dump("list devices", |handle| handle.link().dump().execute()).await
     }
 
     pub(crate) async fn dump_addresses(&self) -> Result<Vec<AddressMessage>, Error> {
-        dump("list addresses", || self.handle.address().dump().execute()).await
+        self.dump("list addresses", |handle| handle.address().dump().execute()).await
     }
 
     pub(crate) async fn dump_rules(&self, family: Family) -> Result<Vec<RuleMessage>, Error> {
         let family = address_family(family);
-        dump("list rules", || self.handle.rule().dump().match_family(family).execute()).await
+        self.dump("list rules", |handle| handle.rule().dump().match_family(family).execute()).await
     }
 
     /// Returns each address with the index of its device.
@@ -266,24 +297,6 @@ impl Kernel {
     }
 }
 
-/// Returns the entries of a whole dump. `request` starts an attempt.
-///
-/// The kernel marks a dump as interrupted if its table changes meanwhile, as when dockerd adds a
-/// device. Such a dump may lack entries that have not changed, so it is repeated.
-pub(crate) async fn dump<T, S>(what: &str, mut request: impl FnMut() -> S) -> Result<Vec<T>, Error>
-where
-    S: Stream<Item = Result<T, rtnetlink::Error>>,
-{
-    for _ in 0..DUMP_ATTEMPTS_MAX {
-        match collect_entries(request()).await {
-            Err(rtnetlink::Error::IncompleteDump) => {}
-            result => return result.map_err(Error::netlink(what)),
-        }
-    }
-
-    Err(Error::netlink(what)(rtnetlink::Error::IncompleteDump))
-}
-
 async fn collect_entries<T>(
     responses: impl Stream<Item = Result<T, rtnetlink::Error>>,
 ) -> Result<Vec<T>, rtnetlink::Error> {
@@ -293,6 +306,13 @@ async fn collect_entries<T>(
     while let Some(response) = responses.next().await {
         match response {
             Ok(entry) => entries.push(entry),
+            // The library looks for the mark only in the entries that it has decoded.
+            Err(rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
+                header,
+                ..
+            })) if header.flags & NLM_F_DUMP_INTR != 0 => {
+                return Err(rtnetlink::Error::IncompleteDump);
+            }
             // An unusual device or route of other software must not stop the data plane.
             Err(rtnetlink::Error::NetlinkProtoError(
                 error @ NetlinkProtoError::MalformedMessage { .. },
@@ -410,22 +430,69 @@ fn read_vxlan(info: &LinkInfo) -> Option<Vxlan> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::devices::netns::Netns;
     use futures_util::stream;
+    use nix::sched::{CloneFlags, unshare};
     use rtnetlink::Error::IncompleteDump;
+    use rtnetlink::packet_core::NetlinkHeader;
+
+    fn undecodable_entry(flags: u16) -> rtnetlink::Error {
+        let mut header = NetlinkHeader::default();
+        header.flags = flags;
+
+        rtnetlink::Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage {
+            header,
+            source: rtnetlink::sys::SocketAddr::new(0, 0),
+            error: "an unknown value".into(),
+        })
+    }
 
     #[tokio::test]
     async fn an_interrupted_dump_is_discarded_and_repeated() {
-        let mut attempts = [vec![Ok(1), Err(IncompleteDump)], vec![Ok(2), Ok(3)]].into_iter();
+        let kernel = Kernel::connect().unwrap();
+        let mut attempts = [
+            vec![Ok(1), Err(IncompleteDump)],
+            vec![Ok(1), Err(undecodable_entry(NLM_F_DUMP_INTR))],
+            vec![Ok(2), Err(undecodable_entry(0)), Ok(3)],
+        ]
+        .into_iter();
 
-        let entries = dump("list", || stream::iter(attempts.next().unwrap())).await;
+        let entries = kernel.dump("list", |_| stream::iter(attempts.next().unwrap())).await;
 
         assert_eq!(entries.unwrap(), [2, 3]);
     }
 
     #[tokio::test]
     async fn a_dump_that_is_always_interrupted_fails() {
-        let entries = dump("list", || stream::iter([Ok(1), Err(IncompleteDump)])).await;
+        let kernel = Kernel::connect().unwrap();
+
+        let entries = kernel.dump("list", |_| stream::iter([Ok(1), Err(IncompleteDump)])).await;
 
         assert!(matches!(entries, Err(Error::Netlink { source: IncompleteDump, .. })));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_dump_succeeds_while_the_kernel_has_the_rest_of_another() {
+        // The connection reads some thousand entries before the next request gets its turn.
+        const ADDRESS_COUNT: u32 = 6000;
+        const LOOPBACK: u32 = 1;
+
+        let list_after_abandoned_dump = async |kernel: &Kernel| {
+            for number in 0..ADDRESS_COUNT {
+                let address = std::net::Ipv4Addr::from_bits(0x0a00_0001 + number);
+                kernel.add_address(LOOPBACK, address.into(), 32).await?;
+            }
+            pin!(kernel.handle.address().dump().execute()).next().await.unwrap().unwrap();
+
+            kernel.addresses().await
+        };
+
+        let addresses = Netns::run_in_current(|| {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            Kernel::with_connection(list_after_abandoned_dump)
+        });
+
+        assert_eq!(addresses.unwrap().len(), ADDRESS_COUNT as usize);
     }
 }

@@ -1,8 +1,9 @@
 //! Tells the virtual devices of the host from its physical ones: `docker0` has the kind `bridge`,
 //! and `eth0` has none.
 //!
-//! It decodes only the name and the kind. `Kernel::links` decodes every attribute and skips a
-//! device where that fails, which would then count as physical.
+//! It decodes only the name, the kind and the bridge. `Kernel::links` decodes every attribute and
+//! skips a device where that fails, for example for an alias that is not UTF-8. A bridge to the LAN
+//! would then seem to have only containers.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
 use netlink_sys::Socket;
-use nix::libc::{IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO, NETLINK_ROUTE, RTM_GETLINK};
+use nix::libc::{
+    IFLA_IFNAME, IFLA_INFO_KIND, IFLA_LINKINFO, IFLA_MASTER, NETLINK_ROUTE, RTM_GETLINK,
+};
 use socket2::SockRef;
 
 use crate::netlink::{find_attribute, send_request};
@@ -20,19 +23,21 @@ use crate::netlink::{find_attribute, send_request};
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of `ifinfomsg`.
 const LINK_HEADER_BYTES: usize = 16;
+/// The position of `ifi_index` in it.
+const LINK_INDEX_OFFSET: usize = 4;
 
 /// Returns the kind of each virtual device in the calling thread's namespace, by name. Blocks.
 pub fn observe_link_kinds() -> io::Result<BTreeMap<String, String>> {
+    let links = observe_link_summaries()?.into_iter();
+    Ok(links.filter_map(|link| Some((link.name?, link.kind?))).collect())
+}
+
+/// Returns all devices of the calling thread's namespace. Blocks.
+pub(crate) fn observe_link_summaries() -> io::Result<Vec<LinkSummary>> {
     let socket = Socket::new(NETLINK_ROUTE)?;
     SockRef::from(&socket).set_read_timeout(Some(RECEIVE_TIMEOUT))?;
 
-    let mut kinds = BTreeMap::new();
-    send_request(&socket, AllLinksRequest, NLM_F_DUMP, |link: LinkSummary| {
-        if let (Some(name), Some(kind)) = (link.name, link.kind) {
-            kinds.insert(name, kind);
-        }
-    })?;
-    Ok(kinds)
+    send_request(&socket, AllLinksRequest, NLM_F_DUMP)
 }
 
 /// An `ifinfomsg` of zeros selects all devices.
@@ -52,9 +57,12 @@ impl NetlinkSerializable for AllLinksRequest {
     }
 }
 
-struct LinkSummary {
-    name: Option<String>,
-    kind: Option<String>,
+pub(crate) struct LinkSummary {
+    pub(crate) index: u32,
+    pub(crate) name: Option<String>,
+    pub(crate) kind: Option<String>,
+    /// The index of the bridge or the bond of which this device is a port.
+    pub(crate) controller: Option<u32>,
 }
 
 impl NetlinkDeserializable for LinkSummary {
@@ -65,10 +73,16 @@ impl NetlinkDeserializable for LinkSummary {
         let link_info = find_attribute(attributes, IFLA_LINKINFO).unwrap_or_default();
 
         Ok(Self {
+            index: payload.get(LINK_INDEX_OFFSET..).and_then(read_number).unwrap_or_default(),
             name: find_attribute(attributes, IFLA_IFNAME).map(read_text),
             kind: find_attribute(link_info, IFLA_INFO_KIND).map(read_text),
+            controller: find_attribute(attributes, IFLA_MASTER).and_then(read_number),
         })
     }
+}
+
+fn read_number(bytes: &[u8]) -> Option<u32> {
+    bytes.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
 fn read_text(bytes: &[u8]) -> String {

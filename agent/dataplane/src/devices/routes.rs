@@ -14,12 +14,12 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use nix::libc;
-use rtnetlink::{AddressMessageBuilder, NeighbourMessageBuilder, RouteMessageBuilder};
+use rtnetlink::{AddressMessageBuilder, Handle, NeighbourMessageBuilder, RouteMessageBuilder};
 
 use crate::desired::Family;
 use crate::devices::entry_text::{DeviceContext, describe_entry};
 use crate::devices::fwmark_rules::MarkRule;
-use crate::devices::kernel::{Kernel, Link, address_family, dump, ignore, local_address};
+use crate::devices::kernel::{Kernel, Link, address_family, ignore, local_address};
 use crate::error::Error;
 use crate::names::{UPLINK, VXLAN, task_of};
 use crate::report::Report;
@@ -180,8 +180,8 @@ pub(crate) async fn observe_entries(
     }
 
     for family in neighbour_families {
-        let request = || kernel.handle.neighbour().dump().match_family(family).execute();
-        for message in dump("list neighbours", request).await? {
+        let request = |handle: Handle| handle.neighbour().dump().match_family(family).execute();
+        for message in kernel.dump("list neighbours", request).await? {
             if message.header.ifindex == devices.vxlan {
                 entries.extend(read_neighbour(&message));
             }
@@ -194,7 +194,7 @@ pub(crate) async fn observe_entries(
 /// Lists the routes of all tables.
 async fn list_routes(kernel: &Kernel, family: Family) -> Result<Vec<RouteMessage>, Error> {
     let family = address_family(family);
-    dump("list routes", || kernel.handle.route().dump().match_family(family).execute()).await
+    kernel.dump("list routes", |handle| handle.route().dump().match_family(family).execute()).await
 }
 
 pub(crate) struct MainRoute {

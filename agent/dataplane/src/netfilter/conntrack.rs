@@ -245,7 +245,8 @@ fn dump(socket: &Socket, family: Family) -> io::Result<Vec<Flow>> {
         let (packet, _) = socket.recv_from_full()?;
         for (kind, body) in messages(&packet) {
             match kind {
-                NLMSG_DONE => return Ok(flows),
+                // A dump that fails in the middle has its error in the last message.
+                NLMSG_DONE => return check(body).map(|()| flows),
                 NLMSG_ERROR => check(body)?,
                 _ => flows.extend(body.get(4..).and_then(|flow| read_flow(family, flow))),
             }

@@ -13,10 +13,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
-
 use crate::desired::{DesiredState, Family};
 use crate::devices::kernel::{Kernel, has_ipv6};
+use crate::devices::link_kinds::{LinkSummary, observe_link_summaries};
 use crate::error::Error;
 use crate::names::{HOST_UPLINK_GROUP, MESH_GROUP, Prefix};
 use crate::netfilter::data_path_filter::DataPathFilter;
@@ -181,36 +180,22 @@ pub(crate) async fn observe_devices(
     kernel: &Kernel,
     vtep: Option<IpAddr>,
 ) -> Result<Vec<HostDevice>, Error> {
-    let links = kernel.dump_links().await?;
+    let links =
+        observe_link_summaries().map_err(|source| Error::Run { program: "netlink", source })?;
     let underlay = if let Some(vtep) = vtep { kernel.device_with(vtep).await? } else { None };
 
-    let describe = |link: &LinkMessage| {
-        let name = link.attributes.iter().find_map(|attribute| match attribute {
-            LinkAttribute::IfName(name) => Some(name.clone()),
-            _ => None,
-        })?;
-
-        let mut ports = links
-            .iter()
-            .filter(|port| port.attributes.contains(&LinkAttribute::Controller(link.header.index)));
-        let is_bridge = is_kind(link, InfoKind::Bridge);
-        let has_only_containers = is_bridge && ports.all(|port| is_kind(port, InfoKind::Veth));
+    let describe = |link: &LinkSummary| {
+        let mut ports = links.iter().filter(|port| port.controller == Some(link.index));
+        let is_bridge = link.kind.as_deref() == Some("bridge");
         Some(HostDevice {
-            name,
+            name: link.name.clone()?,
             is_bridge,
-            has_only_containers,
-            has_vtep: underlay == Some(link.header.index),
+            has_only_containers: is_bridge
+                && ports.all(|port| port.kind.as_deref() == Some("veth")),
+            has_vtep: underlay == Some(link.index),
         })
     };
     Ok(links.iter().filter_map(describe).collect())
-}
-
-fn is_kind(link: &LinkMessage, kind: InfoKind) -> bool {
-    let kind = LinkInfo::Kind(kind);
-    link.attributes.iter().any(|attribute| match attribute {
-        LinkAttribute::LinkInfo(infos) => infos.contains(&kind),
-        _ => false,
-    })
 }
 
 fn table(

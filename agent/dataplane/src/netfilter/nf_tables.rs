@@ -468,7 +468,8 @@ fn check(mut responses: &[u8]) -> io::Result<Option<u32>> {
         let Some(message) = responses.get(..length) else { break };
 
         let kind = u16::from_ne_bytes([header[4], header[5]]);
-        if kind == ERROR {
+        // A dump that fails in the middle has its error in the last message.
+        if kind == ERROR || kind == DONE {
             let code = message
                 .get(16..20)
                 .map_or(0, |code| i32::from_ne_bytes([code[0], code[1], code[2], code[3]]));

@@ -304,9 +304,6 @@ fn request<F>(socket: &Socket, message: GenlMessage<F>, flags: u16) -> io::Resul
 where
     F: GenlFamily + Emitable + ParseableParametrized<[u8], GenlHeader> + Debug,
 {
-    let mut responses = Vec::new();
-    send_request(socket, message, NLM_F_ACK | flags, |response: GenlMessage<F>| {
-        responses.push(response.payload);
-    })?;
-    Ok(responses)
+    let responses: Vec<GenlMessage<F>> = send_request(socket, message, NLM_F_ACK | flags)?;
+    Ok(responses.into_iter().map(|response| response.payload).collect())
 }

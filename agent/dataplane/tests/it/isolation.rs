@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::forged::reaches;
+use crate::host::sh;
 use crate::testbed::{NET, Testbed, desired, ip};
 use swarm_dataplane::{Mesh, Netns, Report};
 
@@ -38,6 +39,8 @@ fn containers_are_confined_and_machines_behind_a_bridge_are_not() {
         "-n {} link add uplink master br-lan type vxlan id 7 dstport 9",
         bed.full_name("h1")
     ));
+    // The netlink library cannot decode a device with such an alias.
+    sh(&bed.pin("h1"), r#"ip link set uplink alias "$(printf 'B\374ro')""#);
     ip(&format!("-n {} route add default via 192.0.2.1", bed.full_name("h2")));
     // The host is the router of those machines.
     ip(&format!("netns exec {} sysctl -w net.ipv4.ip_forward=1", bed.full_name("h1")));
