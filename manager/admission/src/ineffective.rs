@@ -9,9 +9,9 @@ use swarm_planner::{
 };
 use swarm_state::State;
 use swarm_types::{
-    ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkSpec,
-    OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP, OPTION_VXLAN_IDS, ServiceSpec,
-    SwarmSpec,
+    ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkAttachmentConfig,
+    NetworkId, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP,
+    OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec,
     autoscale::{AUTOSCALE_LABEL, is_external_switch},
     hooks::PRE_STOP_LABEL,
     host_access::HostOption,
@@ -32,6 +32,11 @@ const OVERLAY_OPTIONS: [&str; 5] = [
     OPTION_VXLAN_IDS,
     "com.docker.network.enable_ipv4",
 ];
+/// Docker's option of an overlay for direct server return.
+const OPTION_DSR: &str = "dsr";
+/// The engine or our driver applies these to the interface of a task on an overlay.
+const ATTACHMENT_OPTIONS: [&str; 2] =
+    ["com.docker.network.endpoint.ifname", "com.docker.network.endpoint.sysctls"];
 
 /// A warning, and a predicate for the specs that get it.
 type Rule<Spec> = (&'static str, fn(&Spec) -> bool);
@@ -121,6 +126,16 @@ pub fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     }
     warnings.extend(affinity_warnings(state, spec));
 
+    for attachment in &spec.task_template.networks {
+        let network = match NetworkId::parse(&attachment.target) {
+            Ok(id) => state.network(id),
+            Err(_) => state.network_named(&attachment.target),
+        };
+        if let Some(network) = network {
+            warnings.extend(attachment_warnings(&network.spec, attachment));
+        }
+    }
+
     // The dispatcher sets this flag for each agent before 0.3.
     if state.nodes().any(|node| node.api.description.engine.ignores_slot_volumes) {
         warnings.extend(old_agent_warning(&spec.labels));
@@ -141,6 +156,33 @@ pub fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         ));
     }
 
+    warnings
+}
+
+fn attachment_warnings(network: &NetworkSpec, attachment: &NetworkAttachmentConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if network.driver_configuration.name != DRIVER_OVERLAY {
+        return warnings;
+    }
+
+    // The docker CLI prints the warnings about a service, but not the one about a new network.
+    if network.driver_configuration.options.contains_key(OPTION_DSR) {
+        warnings.push(format!(
+            "the option {OPTION_DSR} of network {} has no effect; tasks see the address of their \
+             client without it",
+            network.name
+        ));
+    }
+
+    let options = attachment.driver_opts.keys().map(String::as_str);
+    let ignored = Vec::from_iter(options.filter(|name| !ATTACHMENT_OPTIONS.contains(name)));
+    if !ignored.is_empty() {
+        warnings.push(format!(
+            "these driver options have no effect on the overlay network {}: {}",
+            network.name,
+            ignored.join(", ")
+        ));
+    }
     warnings
 }
 
@@ -291,6 +333,24 @@ mod tests {
                 "{spec}: {warnings:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_ignored_options_of_a_network_and_of_an_attachment_get_warnings() {
+        let mut network = NetworkSpec { name: "blue".to_owned(), ..NetworkSpec::default() };
+        network.driver_configuration.name = DRIVER_OVERLAY.to_owned();
+        network.driver_configuration.options.insert(OPTION_DSR.to_owned(), String::new());
+        let options =
+            json!({"DriverOpts": {"foo": "1", "com.docker.network.endpoint.ifname": "a"}});
+        let attachment = serde_json::from_value(options).unwrap();
+
+        let warnings = attachment_warnings(&network, &attachment);
+
+        assert!(network_warning(&network).ends_with(": dsr"));
+        assert!(warnings[0].starts_with("the option dsr of network blue has no effect"));
+        assert!(warnings[1].ends_with("network blue: foo"), "{warnings:?}");
+        network.driver_configuration.name = "macvlan".to_owned();
+        assert!(attachment_warnings(&network, &attachment).is_empty());
     }
 
     #[test]
