@@ -201,21 +201,21 @@ impl Dataplane {
         for family in [Family::V4, Family::V6] {
             let was_forwarded = self.forwarded.remove(&family);
             let demand =
-                if self.uplinks.contains(&family) { Demand::RoutingMesh } else { Demand::Nothing };
+                if self.uplinks.contains(&family) { Demand::Forwarding } else { Demand::Nothing };
             if demand == Demand::Nothing && !self.forwarding.is_watched(family) {
                 continue;
             }
 
             let step = format!("forwarding of {}", protocol_name(family));
             match self.host.enter(|| self.forwarding.ensure(family, demand, vtep, report)) {
-                Ok(()) if demand == Demand::RoutingMesh => drop(self.forwarded.insert(family)),
+                Ok(()) if demand == Demand::Forwarding => drop(self.forwarded.insert(family)),
                 Ok(()) => {}
                 // Only a warning: the published ports may stay closed, but no traffic reaches a
                 // wrong task.
                 Err(error) => report.warnings.push(chain(&step, &error)),
             }
 
-            let is_first_setup = demand == Demand::RoutingMesh && !was_forwarded;
+            let is_first_setup = demand == Demand::Forwarding && !was_forwarded;
             report.end_step(&step, !is_first_setup);
         }
     }

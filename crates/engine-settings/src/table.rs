@@ -100,6 +100,7 @@ const HONOURED: &[&str] = &[
     "default-address-pools",
     "default-gateway",
     "default-gateway-v6",
+    "firewall-backend",
     "fixed-cidr",
     "fixed-cidr-v6",
     "userland-proxy",
@@ -191,13 +192,6 @@ const LIMITS: &[Limit] = &[
         is_harmful: false,
         effect: "does not apply to overlays",
         advice: "Give the options to `swarm network create`",
-    },
-    Limit {
-        key: "firewall-backend",
-        trigger: Unless(&["iptables"]),
-        is_harmful: true,
-        effect: "selects a firewall with which Swarm has never been tested",
-        advice: "Use the backend iptables",
     },
     Limit {
         key: "group",

@@ -49,9 +49,8 @@ const ADVERTISED_ROUTE_NOTE: &str = "If a device learns its default route from r
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Demand {
     Nothing,
-    /// dockerd is about to turn forwarding on for a bridge of the agent.
-    EngineBridge,
-    RoutingMesh,
+    /// For the routing mesh, or for a bridge of the engine that the agent creates.
+    Forwarding,
 }
 
 /// The forwarding of the host. Clones share their state. The methods block, and use the calling
@@ -133,10 +132,11 @@ impl HostForwarding {
         Ok(forwarding)
     }
 
-    /// Call it before dockerd starts a bridge of the agent with IPv6. dockerd then turns forwarding
-    /// on, and without ip6tables drops nothing.
+    /// Call it before dockerd starts a bridge of the agent with IPv6. Otherwise dockerd turns
+    /// forwarding on, and without ip6tables drops nothing. With its backend nftables it refuses the
+    /// bridge instead.
     pub fn prepare_ipv6_bridge(&self) -> Result<(), Error> {
-        self.ensure(Family::V6, Demand::EngineBridge, None, &mut Report::default())
+        self.ensure(Family::V6, Demand::Forwarding, None, &mut Report::default())
     }
 
     /// Returns the questions for the operator, as of the last pass. The advice names files that
@@ -241,7 +241,7 @@ impl HostForwarding {
             self.store_claim(&mut claims, family, claim);
         }
 
-        if demand == Demand::RoutingMesh && !is_on {
+        if is_about_to_forward {
             sysctls::turn_on(family, report)?;
         }
         Ok(())

@@ -87,11 +87,24 @@ pub(crate) fn observe_missing(
     Ok(list(family, "filter")?.map(|listing| ForwardChain::compare(prefix, &listing).missing))
 }
 
-/// Returns whether `FORWARD` drops packets by default and has none of dockerd's rules, which cuts
-/// off its bridges. Blocks.
+/// Returns whether `FORWARD` drops packets by default and no rule accepts those of dockerd's
+/// bridges. Blocks.
 pub fn observe_blocked_bridges() -> Result<bool, Error> {
     let listing = list(Family::V4, "filter")?.unwrap_or_default();
-    Ok(has_drop_policy(&listing) && !has_engine_rules(&listing))
+    Ok(blocks_bridges(&listing))
+}
+
+/// With its backend nftables, dockerd has no rules in iptables. The operator then accepts the
+/// bridges, for example in a chain of ufw.
+fn blocks_bridges(listing: &str) -> bool {
+    let accepts_bridge = listing.lines().any(|rule| {
+        let words = Vec::from_iter(rule.split(' '));
+        let is_from_bridge =
+            words.windows(2).any(|pair| matches!(pair, ["-i", "docker_gwbridge" | "docker+"]));
+        is_from_bridge && words.ends_with(&["-j", "ACCEPT"])
+    });
+
+    has_drop_policy(listing) && !has_engine_rules(listing) && !accepts_bridge
 }
 
 /// `listing` is the output of `iptables -S`.
@@ -100,8 +113,12 @@ pub(crate) fn has_drop_policy(listing: &str) -> bool {
 }
 
 /// Returns whether `FORWARD` has rules of dockerd. `listing` is the output of `iptables -S`.
+///
+/// The jump to [`DOCKER_USER`] does not count, because it outlasts a switch to the backend nftables.
 pub(crate) fn has_engine_rules(listing: &str) -> bool {
-    rules_of(listing, "FORWARD").iter().any(|rule| rule.to_ascii_lowercase().contains("docker"))
+    rules_of(listing, "FORWARD")
+        .iter()
+        .any(|rule| rule.to_ascii_lowercase().contains("docker") && !rule.ends_with(DOCKER_USER))
 }
 
 pub(crate) fn remove_rules(prefix: Prefix, family: Family) -> Result<(), Error> {
@@ -273,4 +290,23 @@ fn call_firewalld(method: &str, arguments: &[&str]) -> Result<Vec<String>, Error
     let response = program::run("busctl", &[&call[..], &[&signature], arguments].concat(), "")?;
     let quoted = response.split('"').skip(1).step_by(2);
     Ok(quoted.filter(|text| !text.is_empty()).map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_that_drops_blocks_the_bridges_unless_a_rule_accepts_them() {
+        for (rule, is_blocked) in [
+            ("-A FORWARD -j DOCKER-FORWARD", false),
+            ("-A ufw-user-forward -i docker_gwbridge -j ACCEPT", false),
+            ("-A FORWARD -j ufw-before-forward", true),
+            // dockerd leaves this rule and its policy behind when it switches to nftables.
+            ("-A FORWARD -j DOCKER-USER", true),
+        ] {
+            assert_eq!(blocks_bridges(&format!("-P FORWARD DROP\n{rule}\n")), is_blocked, "{rule}");
+            assert!(!blocks_bridges(&format!("-P FORWARD ACCEPT\n{rule}\n")), "{rule}");
+        }
+    }
 }

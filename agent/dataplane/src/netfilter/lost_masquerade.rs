@@ -1,5 +1,5 @@
 //! Masquerades the engine's bridges after a flush has deleted the engine's own rules, which dockerd
-//! restores only when it starts.
+//! restores when it starts. With its backend nftables, it also does so after a change has failed.
 //!
 //! The agent replaces only rules that it has seen, because an operator may route the addresses of
 //! containers instead. It records the bridges in `/run`, so the record survives a restart of the
@@ -10,13 +10,13 @@ use std::path::PathBuf;
 use nix::net::if_::if_nametoindex;
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
 
-use crate::desired::Family;
 use crate::devices::kernel::Kernel;
 use crate::devices::routes::{Value, observe_main_routes};
 use crate::error::Error;
 use crate::names::Prefix;
+use crate::netfilter::engine_nat::observe_masqueraded_bridges;
 use crate::netfilter::ipv6_egress::EgressBridge;
-use crate::netfilter::{firewall, load_balancer::block};
+use crate::netfilter::{isolation::is_plain_name, load_balancer::block};
 use crate::program;
 
 const CHAIN: &str = "chain lost_masquerade";
@@ -34,14 +34,8 @@ declare_record! {
 /// Returns the chain for the IPv4 table of `isolation`. It is empty while the engine has its rules.
 pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
     let recorded = BRIDGES.load_or_discard(&record_path(prefix)).unwrap_or_default();
-    // iptables cannot read a table of that name from the operator's `nftables.conf`.
-    let listing = firewall::list(Family::V4, "nat").ok().flatten().unwrap_or_default();
-
-    let has_engine_rules = listing.lines().any(|rule| {
-        matches!(Vec::from_iter(rule.split(' '))[..], ["-A", "PREROUTING", .., "-j", "DOCKER"])
-    });
-    if has_engine_rules {
-        record_bridges(prefix, &listing, &recorded);
+    if let Some(bridges) = observe_masqueraded_bridges() {
+        record_bridges(prefix, &bridges, &recorded);
         return Ok(String::new());
     }
     // The agent has seen no rule that it could replace.
@@ -68,9 +62,11 @@ pub(super) fn plan_chain(prefix: Prefix) -> Result<String, Error> {
     Ok(chain)
 }
 
-/// Records the bridges that the engine masquerades in `listing`, unless `recorded` is current.
-fn record_bridges(prefix: Prefix, listing: &str, recorded: &str) {
-    let mut bridges = Vec::from_iter(listing.lines().filter_map(parse_masqueraded_bridge));
+/// Records the bridges that the engine masquerades, unless `recorded` is current.
+fn record_bridges(prefix: Prefix, masqueraded: &[String], recorded: &str) {
+    // Other characters would need escaping in a rule.
+    let mut bridges =
+        Vec::from_iter(masqueraded.iter().map(String::as_str).filter(|name| is_plain_name(name)));
     // The engine creates this bridge on demand, with masquerading. A flush may precede the next
     // pass.
     if if_nametoindex(EgressBridge::GATEWAY.device).is_err() {
@@ -102,17 +98,4 @@ pub fn observe_lost_engine_rules() -> Result<bool, Error> {
 
 fn record_path(prefix: Prefix) -> PathBuf {
     format!("/run/{prefix}.bridges").into()
-}
-
-fn parse_masqueraded_bridge(rule: &str) -> Option<&str> {
-    let ["-A", "POSTROUTING", "-s", _, "!", "-o", bridge, "-j", "MASQUERADE"] =
-        Vec::from_iter(rule.split(' '))[..]
-    else {
-        return None;
-    };
-
-    // Other characters would need escaping in a rule.
-    let is_plain =
-        bridge.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    is_plain.then_some(bridge)
 }

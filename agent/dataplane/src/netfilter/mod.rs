@@ -4,6 +4,7 @@
 pub(crate) mod conntrack;
 mod data_path_filter;
 pub(crate) mod docker_rules;
+mod engine_nat;
 pub(crate) mod firewall;
 pub(crate) mod ipv6_egress;
 pub(crate) mod isolation;

@@ -280,13 +280,16 @@ fn guests_reach_the_outside_and_a_bridge_goes_on_switching() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_engine_turns_ipv6_on_for_a_bridge_of_the_agent_behind_the_drop() {
+fn ipv6_is_forwarded_for_a_bridge_of_the_agent_behind_the_drop() {
     let mut site = Site::new();
     let forwarding = site.start_agent(false);
 
     site.host.enter(|| forwarding.prepare_ipv6_bridge()).unwrap();
-    site.turn_forwarding_on();
 
+    // dockerd 29 requires both switches if its backend is nftables.
+    let switches = "cd /proc/sys/net/ipv6/conf; cat all/forwarding default/forwarding";
+    assert_eq!(sh(&site.host, switches).trim(), "1\n1");
+    site.turn_forwarding_on();
     assert_eq!(site.routes(), [true, false]);
 }
 

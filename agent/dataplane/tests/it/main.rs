@@ -3,6 +3,7 @@
 mod connections;
 mod dns;
 mod encrypted;
+mod engine_rules;
 mod forged;
 mod forwarding;
 mod host;
