@@ -207,7 +207,9 @@ fn run_probes(cluster: &Cluster, probes: &[Probe]) -> Result<BTreeSet<usize>> {
                     add chain ip probes late { type filter hook input priority 10; }; \
                     add rule ip probes late udp dport 4789 @th,64,32 0x20202020 add @lengths { udp length }";
     for host in [NEAR, FAR] {
-        cluster.host(host).sh(&format!("iptables -P FORWARD DROP && nft '{recorder}'"))?.ok()?;
+        // With its backend nftables, dockerd accepts nothing in iptables and never sets the policy.
+        let policy = "if iptables -S FORWARD | grep -q DOCKER; then iptables -P FORWARD DROP; fi";
+        cluster.host(host).sh(&format!("{policy} && nft '{recorder}'"))?.ok()?;
     }
     let senders: BTreeSet<_> = probes.iter().map(|probe| probe.sender).collect();
     let outputs: Vec<_> = std::thread::scope(|scope| {
