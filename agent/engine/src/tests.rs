@@ -186,7 +186,7 @@ async fn a_pull_can_fail_after_the_status_200() {
         (200, "{\"status\":\"Pulling\"}\r\n{\"error\":\"denied\"}\r\n"),
         (200, r#"{"errorDetail":{"message":"denied"}}"#),
     ]);
-    let pull = || engine.pull_image("a:1", None).complete(MINUTE);
+    let pull = || engine.complete_pull("a:1", None, MINUTE);
 
     pull().await.unwrap();
     assert_eq!(pull().await.unwrap_err().to_string(), "denied");

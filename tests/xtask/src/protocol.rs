@@ -69,6 +69,10 @@ const OTHER_PHRASES: &[&str] = &[
     "vxlan id ",
     "b true",
     "some avg10=",
+    "Pulling fs layer",
+    "Already exists",
+    "Verifying Checksum",
+    "Download complete",
     "Pull complete",
     // PEM
     "-----BEGIN SEALED PRIVATE KEY-----",

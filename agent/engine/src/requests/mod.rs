@@ -7,5 +7,6 @@ pub(crate) mod images;
 pub(crate) mod logs;
 mod networks;
 pub(crate) mod pull;
+mod pull_watch;
 pub(crate) mod system;
 mod volumes;

@@ -1,11 +1,11 @@
 //! The requests that the engine passes on to a registry.
 
+use super::pull_watch::{Phase, follow_pull};
 use crate::{
-    Engine, EngineError, EngineFuture, EngineRequest, EngineStream,
-    patience::REQUEST_TIMEOUT,
+    Engine, EngineFuture, EngineRequest, EngineStream,
     response::{EngineResponse, read_json, read_lines},
 };
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryFutureExt as _};
 use serde_json::Value;
 use std::time::Duration;
 use swarm_protocol::images::ImageName;
@@ -14,6 +14,8 @@ use tokio::time::timeout;
 
 /// A longer line of progress fails the pull.
 const LINE_BYTES_MAX: usize = 64 << 10;
+/// The time for a registry to show that it is not the reason for a silent pull.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pull that has begun. Dropping it cancels the pull.
 pub struct PullProgress(EngineStream<String>);
@@ -28,7 +30,7 @@ impl Engine {
         self.get(&format!("/distribution/{name}/json")).registry_auth(auth).returns(read_json)
     }
 
-    /// [`EngineRequest::complete`] waits for the result.
+    /// [`Self::complete_pull`] waits for the result.
     pub fn pull_image(
         &self,
         image: &str,
@@ -39,38 +41,56 @@ impl Engine {
             .registry_auth(auth.map(|auth| auth.header().as_bytes()))
             .returns(read_progress)
     }
+
+    /// Fails with [`EngineError::Stalled`](crate::EngineError::Stalled) if the registry does not
+    /// respond within `response_timeout`, or the download hangs. Waits up to an hour for a download
+    /// slot.
+    pub fn complete_pull(
+        &self,
+        image: &str,
+        auth: Option<&RegistryAuth>,
+        response_timeout: Duration,
+    ) -> EngineFuture<()> {
+        let request = self.pull_image(image, auth).into_future();
+        let lines = request.map_ok(|PullProgress(lines)| lines).try_flatten_stream().boxed();
+
+        let engine = self.clone();
+        let name = ImageName::parse(image);
+        let auth = auth.map(|auth| auth.header().as_bytes().to_vec());
+        Box::pin(async move {
+            let may_hide_queue = |phase| {
+                engine.may_hide_queue(phase, name.as_ref(), auth.as_deref(), response_timeout)
+            };
+            follow_pull(lines, response_timeout, may_hide_queue).await
+        })
+    }
+
+    /// Whether a silent pull may wait for a download slot.
+    async fn may_hide_queue(
+        &self,
+        phase: Phase,
+        name: Option<&ImageName>,
+        auth: Option<&[u8]>,
+        response_timeout: Duration,
+    ) -> bool {
+        // An engine that fails to name its store may have either.
+        let is_classic = self.image_store().await.is_ok_and(|store| !store.is_containerd);
+        if is_classic {
+            return false;
+        }
+        if phase != Phase::Resolving {
+            return true;
+        }
+
+        // The pull needs a slot for the manifest, and this request needs none.
+        let Some(name) = name else { return false };
+        let lookup = self.inspect_distribution(name, auth);
+        matches!(timeout(response_timeout.min(PROBE_TIMEOUT), lookup).await, Ok(Ok(_)))
+    }
 }
 
 fn read_progress(response: EngineResponse) -> EngineFuture<PullProgress> {
     Box::pin(async move { read_lines(response, LINE_BYTES_MAX).await.map(PullProgress) })
-}
-
-impl EngineRequest<PullProgress> {
-    /// Fails with [`EngineError::Stalled`] if the download is silent for `idle_timeout`.
-    pub fn complete(self, idle_timeout: Duration) -> EngineFuture<()> {
-        Box::pin(async move {
-            let stalled = |_| EngineError::Stalled(idle_timeout);
-            let PullProgress(mut lines) = timeout(idle_timeout, self).await.map_err(stalled)??;
-
-            let mut time_limit = idle_timeout;
-            while let Some(line) =
-                timeout(time_limit, lines.try_next()).await.map_err(stalled)??
-            {
-                let line: Value = serde_json::from_str(&line).unwrap_or_default();
-                if let Some(error) = error_in_progress(&line) {
-                    return Err(EngineError::Failed(error.to_owned()));
-                }
-
-                // An engine is silent while it unpacks a layer, however long its disk needs.
-                match line["status"].as_str() {
-                    Some("Extracting") => time_limit = REQUEST_TIMEOUT,
-                    Some("Pull complete") => time_limit = idle_timeout,
-                    _ => {}
-                }
-            }
-            Ok(())
-        })
-    }
 }
 
 /// The engine responds with 200 before it knows the result, and reports a failure as progress.

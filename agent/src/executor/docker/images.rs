@@ -32,10 +32,10 @@ use tokio::time::Instant;
 
 /// Applies when the host has a copy to fall back on. An unreachable registry delays a task by this
 /// time once.
-const IDLE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT_WITH_COPY: Duration = Duration::from_secs(5);
 
-/// The engine reports progress several times a second while it downloads.
-const IDLE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
+/// The engine's own timeouts end most attempts before this one, and name the cause.
+const RESPONSE_TIMEOUT_WITHOUT_COPY: Duration = Duration::from_secs(120);
 
 /// Covers one scale-up, whose tasks arrive within seconds of each other.
 const FAILURE_CACHE_TTL: Duration = Duration::from_secs(10);
@@ -272,12 +272,15 @@ impl ImagePuller {
             };
 
             in_progress.unwrap_or_else(|| {
-                let idle_timeout =
-                    if has_copy { IDLE_TIMEOUT_WITH_COPY } else { IDLE_TIMEOUT_WITHOUT_COPY };
+                let response_timeout = if has_copy {
+                    RESPONSE_TIMEOUT_WITH_COPY
+                } else {
+                    RESPONSE_TIMEOUT_WITHOUT_COPY
+                };
                 let pull: Pull = self
                     .metrics
                     .clone()
-                    .measure(pull(engine.clone(), key.clone(), idle_timeout))
+                    .measure(pull(engine.clone(), key.clone(), response_timeout))
                     .boxed()
                     .shared();
                 if let Some(weak) = pull.downgrade() {
@@ -325,8 +328,8 @@ pub(super) async fn has_copy(engine: &Engine, image: &str) -> Result<bool, Execu
     }
 }
 
-async fn pull(engine: Engine, (image, auth): PullKey, idle_timeout: Duration) -> PullResult {
-    let pulled = engine.pull_image(&image, auth.as_deref()).complete(idle_timeout).await;
+async fn pull(engine: Engine, (image, auth): PullKey, response_timeout: Duration) -> PullResult {
+    let pulled = engine.complete_pull(&image, auth.as_deref(), response_timeout).await;
 
     pulled.map_err(|error| match error {
         EngineError::Stalled(after) => PullError::Stalled(after),
