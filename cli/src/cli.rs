@@ -183,16 +183,8 @@ impl Api {
         decode(&self.send(self.client.get(path), path).await?.bytes().await?)
     }
 
-    /// Like [`Api::get`], with registry credentials.
-    pub(crate) async fn get_with_auth<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        auth: Option<&RegistryAuth>,
-    ) -> CliResult<T> {
-        decode(&authorized(self.client.get(path), auth).send().await?.bytes().await?)
-    }
-
-    /// Like [`Api::get_with_auth`], but returns `None` for null and for each of the `statuses`.
+    /// Like [`Api::get`], with registry credentials. Returns `None` for null and for each of the
+    /// `statuses`.
     pub(crate) async fn find_with_auth<T: DeserializeOwned>(
         &self,
         path: &str,

@@ -20,6 +20,7 @@ mod archive;
 mod build;
 mod config;
 mod credentials;
+mod deployed;
 mod error;
 mod export;
 mod fetch;
@@ -35,6 +36,7 @@ mod tag_times;
 
 pub(crate) use build::build_and_pin;
 pub(crate) use credentials::RegistryAccess;
+pub(crate) use deployed::DeployedImages;
 pub(crate) use error::ImageError;
 pub use export::ImageExport;
 pub(crate) use managers::ImageRpc;
@@ -106,6 +108,16 @@ impl Images {
         name: &ImageName,
         kind: SearchKind,
     ) -> Result<Option<(ImageName, ImageSource)>, ImageError> {
+        let located = self.locate_for_services(name, kind).await?;
+        Ok(located.map(|(stored_name, source, _)| (stored_name, source)))
+    }
+
+    /// Like [`Self::locate`], and also returns what the services with that tag run.
+    pub(crate) async fn locate_for_services(
+        &self,
+        name: &ImageName,
+        kind: SearchKind,
+    ) -> Result<Option<(ImageName, ImageSource, DeployedImages)>, ImageError> {
         let own = self.locate_here(name).await?;
         let request = FindImageRequest::new(name, required_search(name, kind, own.as_ref()));
         let mut search = self.managers()?.find(&request).await?;
@@ -116,7 +128,9 @@ impl Images {
             let purpose =
                 Purpose::Client { kind, own: own.as_ref(), deployed: deployed.as_deref() };
             match choose_image(name, &search, purpose)? {
-                Choice::Source(name, source) => return Ok(Some((name.clone(), source.clone()))),
+                Choice::Source(name, source) => {
+                    return Ok(Some((name.clone(), source.clone(), DeployedImages::of(&search))));
+                }
                 Choice::NoSource => return Ok(None),
                 Choice::LocateDeployed => {}
             }

@@ -82,7 +82,7 @@ pub(super) fn choose_image<'a>(
                 }
             }
 
-            // The containerd store does not tell that it has pulled an image.
+            // The containerd store may not tell that it has pulled an image.
             let is_from_registry = |source: &ImageSource| {
                 source.copy.is_in_registry || !search.recorded_configs.is_empty()
             };

@@ -24,7 +24,7 @@ use swarm_protocol::{
     },
     node_stream::StreamCall,
 };
-use swarm_types::{Platform, deploy::read_exposed_ports};
+use swarm_types::{Platform, deploy::read_exposed_ports, lookup::Lookup};
 use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -72,30 +72,18 @@ enum PartContent {
 }
 
 impl ImageServer for Images {
-    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>> {
+    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Lookup<ImageCopy>> {
         let images = self.clone();
-        Box::pin(async move {
-            match images.find_copy(&query).await {
-                Ok(copy) => copy,
-                Err(error) => {
-                    tracing::warn!(
-                        image = %query.name,
-                        error = %chain(&error),
-                        "could not look for an image"
-                    );
-                    None
-                }
-            }
-        })
+        Box::pin(
+            async move { images.find_copy(&query).await.map_err(|error| chain(&error)).into() },
+        )
     }
 
-    fn list(&self) -> BoxFuture<'static, ImageList> {
+    fn list(&self) -> BoxFuture<'static, Result<ImageList, String>> {
         let images = self.clone();
         Box::pin(async move {
-            let list = images.engine.list_images(ImageListing::Final).await.inspect_err(
-                |error| tracing::warn!(error = %chain(error), "could not list the images"),
-            );
-            let mut list = list.unwrap_or_default();
+            let listed = images.engine.list_images(ImageListing::Final).await;
+            let mut list = listed.map_err(|error| chain(&error))?;
 
             for (name, id) in images.tag_times.pins() {
                 if let Some(image) = list.0.iter_mut().find(|image| image.id == id) {
@@ -108,7 +96,7 @@ impl ImageServer for Images {
                 bytes += serde_json::json!(image).to_string().len();
                 bytes <= LIST_BYTES_MAX
             });
-            list
+            Ok(list)
         })
     }
 
@@ -136,9 +124,12 @@ impl Images {
         let pulled = format!("{}@", query.name.repository());
         let manifest_digest =
             image.references().find_map(|reference| reference.strip_prefix(&pulled));
-        // The containerd store lists a digest for every tag.
-        let is_in_registry =
-            manifest_digest.is_some() && !self.engine.image_store().await?.is_containerd;
+        let is_in_registry = match manifest_digest {
+            None => false,
+            Some(_) if image.names_as_source(query.name.repository()) => true,
+            // The containerd store lists a digest for every tag.
+            Some(_) => !self.engine.image_store().await?.is_containerd,
+        };
         let has_name = image.references().any(|reference| *reference == query.name.to_string());
 
         Ok(Some(ImageCopy {

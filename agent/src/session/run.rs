@@ -30,7 +30,7 @@ use swarm_protocol::{
 };
 use swarm_types::{
     NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint,
-    hosts::COPY_ADVICE, limits::NODE_MESSAGE_BYTES_MAX,
+    hosts::COPY_ADVICE, limits::NODE_MESSAGE_BYTES_MAX, lookup::Lookup,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -105,8 +105,8 @@ pub trait NetworkInspector: Send + Sync + 'static {
 
 /// Offers the images of this host to other nodes.
 pub trait ImageServer: Send + Sync + 'static {
-    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Option<ImageCopy>>;
-    fn list(&self) -> BoxFuture<'static, ImageList>;
+    fn find(&self, query: ImageQuery) -> BoxFuture<'static, Lookup<ImageCopy>>;
+    fn list(&self) -> BoxFuture<'static, Result<ImageList, String>>;
     /// Connects to the calling manager and sends the part.
     fn send(&self, call: StreamCall, request: ImageRequest) -> BoxFuture<'static, ()>;
 }
@@ -607,19 +607,15 @@ impl<T: TaskWorker> Session<T> {
             }
             Effect::FindImage { request_id, query } => {
                 if let Some(server) = &self.image_server {
-                    let copy = server.find(query);
-                    respond_later(outgoing, async move {
-                        FromAgent::ImageCopy { request_id, copy: copy.await }
-                    });
+                    let lookup = server.find(query);
+                    respond_later(outgoing, async move { describe_copy(request_id, lookup.await) });
                 }
                 Ok(None)
             }
             Effect::ListImages { request_id } => {
                 if let Some(server) = &self.image_server {
-                    let images = server.list();
-                    respond_later(outgoing, async move {
-                        FromAgent::ImageList { request_id, images: images.await }
-                    });
+                    let listed = server.list();
+                    respond_later(outgoing, async move { describe_list(request_id, listed.await) });
                 }
                 Ok(None)
             }
@@ -662,6 +658,28 @@ fn respond_later(
         // The response is not needed after the session has ended.
         drop(send(&outgoing, &response).await);
     });
+}
+
+fn describe_copy(request_id: u64, lookup: Lookup<ImageCopy>) -> FromAgent {
+    let (copy, has_failed) = match lookup {
+        Lookup::Found(copy) => (Some(copy), false),
+        Lookup::Absent => (None, false),
+        Lookup::Unknown(error) => {
+            tracing::warn!(error, "could not look for an image");
+            (None, true)
+        }
+    };
+    FromAgent::ImageCopy { request_id, copy, has_failed }
+}
+
+fn describe_list(request_id: u64, listed: Result<ImageList, String>) -> FromAgent {
+    match listed {
+        Ok(images) => FromAgent::ImageList { request_id, images, has_failed: false },
+        Err(error) => {
+            tracing::warn!(error, "could not list the images");
+            FromAgent::ImageList { request_id, images: ImageList::default(), has_failed: true }
+        }
+    }
 }
 
 /// The sender is weak, so that a slow sample does not keep the stream of an ended session open.

@@ -39,7 +39,8 @@ pub(super) async fn create(flags: &CreateFlags, command: &[String], cli: &Cli) -
         auth: auth.as_ref(),
         stack: swarm_types::access::stack_of(&spec.labels),
     };
-    let warning = pin::pin(&mut spec.task_template, resolve, access, cli).await;
+    let failure = pin::pin(&mut spec.task_template, resolve, access, cli).await;
+    let warning = failure.map(|failure| failure.warning);
 
     let created: CreateResponse =
         cli.api.post_with_auth("/services/create", &spec, auth.as_ref()).await?;

@@ -5,10 +5,10 @@
 
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use serde::de::DeserializeOwned;
 use std::time::Duration;
 use swarm_types::deploy::{NODES_ONLY_FLAG, NodeImage};
 use swarm_types::distribution::{Distribution, unpinned_warning};
+use swarm_types::lookup::Lookup;
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, Placement, RegistryAuth, TaskSpec};
 
@@ -29,14 +29,20 @@ pub(crate) struct RegistryAccess<'a> {
     pub(crate) stack: Option<&'a str>,
 }
 
-/// Adds the default tag and, if `resolve`, the digest and the platforms. Returns a warning if the
-/// registry lookup fails.
+/// An image has got no digest from its look-up.
+pub(crate) struct PinFailure {
+    pub(crate) warning: String,
+    /// `None` if the registry has said that it lacks the image.
+    pub(crate) cause: Option<CliError>,
+}
+
+/// Adds the default tag and, if `resolve`, the digest and the platforms.
 pub(crate) async fn pin(
     task: &mut TaskSpec,
     resolve: bool,
     access: RegistryAccess<'_>,
     cli: &Cli,
-) -> Option<String> {
+) -> Option<PinFailure> {
     let container = task.container_spec.get_or_insert_with(ContainerSpec::default);
     // The daemon rejects invalid image references.
     let mut image = ImageReference::parse(&container.image).ok()?.with_default_tag();
@@ -45,8 +51,11 @@ pub(crate) async fn pin(
         return None;
     }
 
-    let Some(distribution) = query_distribution::<Distribution>(&image, access, cli).await else {
-        return Some(unpinned_warning(&container.image));
+    let warning = unpinned_warning(&container.image);
+    let distribution = match query_distribution(&image, access, cli).await {
+        Lookup::Found(distribution) => distribution,
+        Lookup::Absent => return Some(PinFailure { warning, cause: None }),
+        Lookup::Unknown(cause) => return Some(PinFailure { warning, cause: Some(cause) }),
     };
 
     let platforms = distribution.platforms();
@@ -58,15 +67,19 @@ pub(crate) async fn pin(
     None
 }
 
-/// Returns `None` after an error or a timeout.
-pub(crate) async fn query_distribution<T: DeserializeOwned>(
+pub(crate) async fn query_distribution(
     image: &ImageReference,
     access: RegistryAccess<'_>,
     cli: &Cli,
-) -> Option<T> {
+) -> Lookup<Distribution, CliError> {
     let path = distribution_path(image, access.stack, None);
+    let query = cli.api.find_with_auth(&path, access.auth, &[404]);
+
     let time_limit = time_limit(image);
-    tokio::time::timeout(time_limit, cli.api.get_with_auth(&path, access.auth)).await.ok()?.ok()
+    match tokio::time::timeout(time_limit, query).await {
+        Ok(found) => found.into(),
+        Err(_) => Lookup::Unknown(no_response(time_limit)),
+    }
 }
 
 /// Returns the image that the nodes have under the name, or `None` if they have none.
@@ -83,11 +96,15 @@ pub(crate) async fn query_nodes(
 
     let found = match tokio::time::timeout(CLUSTER_TIMEOUT, query).await {
         Ok(found) => found,
-        Err(_) => Err(CliError::new(format!("no response within {} s", CLUSTER_TIMEOUT.as_secs()))),
+        Err(_) => Err(no_response(CLUSTER_TIMEOUT)),
     };
     found.map_err(|error| {
         error.context(&format!("could not look for the image {} on the nodes", image.familiar()))
     })
+}
+
+fn no_response(time_limit: Duration) -> CliError {
+    CliError::new(format!("no response within {} s", time_limit.as_secs()))
 }
 
 fn distribution_path(image: &ImageReference, stack: Option<&str>, flag: Option<&str>) -> String {

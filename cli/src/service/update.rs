@@ -121,8 +121,8 @@ pub(super) async fn update(flags: &UpdateFlags, service: &str, cli: &Cli) -> Cli
         let resolve = !flags.service.no_resolve_image.unwrap_or_default();
         let access = pin::RegistryAccess { auth: auth.as_ref(), stack: stack_of(&before.labels) };
         let failure = pin::pin(&mut after.task_template, resolve, access, cli).await;
-        failure.map(|unpinned| {
-            keep_pin(&before.task_template, &mut after.task_template).unwrap_or(unpinned)
+        failure.map(|failure| {
+            keep_pin(&before.task_template, &mut after.task_template).unwrap_or(failure.warning)
         })
     } else {
         None

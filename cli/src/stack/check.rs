@@ -14,6 +14,7 @@ use swarm_types::access::{
     Grant, GrantKind, Grants, StackCheck, StackStatus, Violation, format_violations,
 };
 use swarm_types::host_access::{HostOption, StackHostAccess};
+use swarm_types::lookup::Lookup;
 use swarm_types::validate::ImageReference;
 use swarm_types::{PayloadSpec, ServiceSpec};
 
@@ -107,17 +108,20 @@ async fn check_image(
     let grant = Grant::new(GrantKind::Image, repository);
     let access = RegistryAccess { auth: None, stack: Some(stack) };
     // Only an admin learns which foreign images the nodes have.
-    let Some(distribution) = query_distribution::<serde_json::Value>(&image, access, cli).await
-    else {
-        warn(&format!(
-            "WARNING: no registry offers image {name} without a login; if only nodes have it, the \
-             stack needs {grant}"
-        ));
-        return None;
+    let distribution = match query_distribution(&image, access, cli).await {
+        Lookup::Found(distribution) => distribution,
+        // A registry refuses the look-up of a repository that it lacks.
+        Lookup::Absent | Lookup::Unknown(_) => {
+            warn(&format!(
+                "WARNING: no registry offers image {name} without a login; if only nodes have it, \
+                 the stack needs {grant}"
+            ));
+            return None;
+        }
     };
 
     // A registry describes a manifest, and a node the config of its image.
-    let is_from_node = distribution["Descriptor"]["mediaType"].as_str()?.contains(".config.");
+    let is_from_node = distribution.descriptor.media_type.contains(".config.");
     if !is_from_node {
         return None;
     }

@@ -9,7 +9,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_compose::IMAGE_LABEL;
 use swarm_types::deploy::{ComposeProject, ImageLookup, PullPolicy, RegistryImage, StackSpec};
-use swarm_types::distribution::{Distribution, keep_stack_pin};
+use swarm_types::distribution::keep_stack_pin;
+use swarm_types::lookup::Lookup;
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, RegistryAuth, Service, ServiceSpec, TaskSpec};
 
@@ -20,9 +21,17 @@ pub(super) const CONCURRENT_QUERIES_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResolveImage {
     Always,
+    /// Like `Always`, but a failed look-up is an error.
+    Pull,
     /// Only if the compose file names a different image than before.
     Changed,
     Never,
+}
+
+impl ResolveImage {
+    pub(super) fn asks_for_all(self) -> bool {
+        matches!(self, Self::Always | Self::Pull)
+    }
 }
 
 pub(super) fn resolve_mode(text: &str) -> Result<ResolveImage, String> {
@@ -57,7 +66,7 @@ impl Credentials {
 }
 
 /// Queries each distinct image once. An unchanged image keeps its deployed digest, unless `mode` is
-/// `always` and its look-up succeeds.
+/// `always` or `Pull`, and its look-up succeeds.
 pub(super) async fn pin_all(
     specs: impl Iterator<Item = &mut ServiceSpec>,
     stack: &str,
@@ -65,11 +74,8 @@ pub(super) async fn pin_all(
     credentials: &Credentials,
     cli: &Cli,
 ) -> CliResult {
-    let deployed = if mode == ResolveImage::Always {
-        BTreeMap::new()
-    } else {
-        read_deployed(stack, cli).await?
-    };
+    let deployed =
+        if mode.asks_for_all() { BTreeMap::new() } else { read_deployed(stack, cli).await? };
 
     let mut by_image: BTreeMap<String, Vec<&mut ServiceSpec>> = BTreeMap::new();
     for spec in specs {
@@ -88,19 +94,26 @@ pub(super) async fn pin_all(
         };
         let access =
             pin::RegistryAccess { auth: credentials.0.get(&specs[0].name), stack: Some(stack) };
-        let warning = pin::pin(&mut pinned, mode != ResolveImage::Never, access, cli).await;
+        let failure = pin::pin(&mut pinned, mode != ResolveImage::Never, access, cli).await;
         specs.iter_mut().for_each(|spec| copy_image(&pinned, &mut spec.task_template));
-        warning.map(|warning| (warning, specs))
+        failure.map(|failure| (failure, specs))
     });
     let outcomes: Vec<_> = queries.buffered(CONCURRENT_QUERIES_MAX).collect().await;
     let failures: Vec<_> = outcomes.into_iter().flatten().collect();
 
-    let deployed = if mode == ResolveImage::Always && !failures.is_empty() {
+    let deployed = if mode.asks_for_all() && !failures.is_empty() {
         read_deployed(stack, cli).await?
     } else {
         deployed
     };
-    for (unpinned, specs) in failures {
+    for (pin::PinFailure { warning: unpinned, cause }, specs) in failures {
+        if let Some(cause) = cause
+            && mode == ResolveImage::Pull
+            && !has_digest(specs[0])
+        {
+            return Err(cause.context(&format!("could not pull {}", image_of(specs[0]))));
+        }
+
         // The manager would keep the digests too, but Docker's warning would then be wrong.
         let keep = |spec: &mut ServiceSpec| keep_stack_pin(deployed.get(&spec.name)?, spec);
         let warnings: BTreeSet<_> =
@@ -151,11 +164,14 @@ async fn look_up_tag(
         return Ok(ImageLookup { registry: None, nodes });
     }
 
-    let distribution = pin::query_distribution::<Distribution>(&image, access, cli).await;
-    let registry = distribution.map(|distribution| RegistryImage {
-        platforms: distribution.platforms(),
-        digest: distribution.descriptor.digest,
-    });
+    let registry = match pin::query_distribution(&image, access, cli).await {
+        Lookup::Found(distribution) => Some(RegistryImage {
+            platforms: distribution.platforms(),
+            digest: distribution.descriptor.digest,
+        }),
+        // The manager keeps the deployed image, and refuses a pull.
+        Lookup::Absent | Lookup::Unknown(_) => None,
+    };
     Ok(ImageLookup { registry, nodes })
 }
 

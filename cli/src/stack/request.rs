@@ -74,7 +74,7 @@ impl RequestFlags {
 
         // The manager chooses the digests for the tags of a Compose project.
         if let Some(project) = &mut stack.spec.project {
-            project.pull = requested_mode == Some(ResolveImage::Always);
+            project.pull = requested_mode.is_some_and(ResolveImage::asks_for_all);
             if mode != ResolveImage::Never {
                 images::look_up_tags(&specs, project, name, &credentials, cli).await?;
             }
@@ -96,7 +96,7 @@ impl RequestFlags {
     fn requested_mode(&self) -> CliResult<Option<ResolveImage>> {
         match (self.pull.unwrap_or_default(), self.resolve_image) {
             (false, mode) => Ok(mode),
-            (true, None | Some(ResolveImage::Always)) => Ok(Some(ResolveImage::Always)),
+            (true, None | Some(ResolveImage::Always)) => Ok(Some(ResolveImage::Pull)),
             (true, Some(_)) => Err(CliError::flags(
                 "--pull cannot be combined with --resolve-image changed or never",
             )),

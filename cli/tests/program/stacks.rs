@@ -68,6 +68,25 @@ fn a_deployment_is_one_request_and_queries_each_image_once() {
 }
 
 #[test]
+fn a_pull_that_cannot_ask_the_registry_deploys_nothing() {
+    let daemon = FakeDaemon::new(|request: &Request| match request.route.as_str() {
+        "GET /services" => Some((200, "[]".to_owned())),
+        route if route.starts_with("GET /distribution/") => {
+            Some((429, json!({"message": "toomanyrequests"}).to_string()))
+        }
+        _ => None,
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let path = file(&dir, "services: {db: {image: 'postgres:17'}}");
+
+    let run = daemon.run(&format!("stack deploy -d --pull -c {path} s"));
+
+    let err = "could not pull postgres:17: Error response from daemon: toomanyrequests\n";
+    assert_eq!(run, CliOutput { out: String::new(), err: err.into(), code: 1 });
+    assert!(daemon.writes().is_empty());
+}
+
+#[test]
 fn the_wait_survives_an_election_and_ends_with_the_verdict() {
     let dir = tempfile::tempdir().expect("the temp directory is writable");
     let line = format!("stack deploy -c {} s", file(&dir, FILE));

@@ -15,7 +15,11 @@
 #[cfg(doc)]
 use crate::{calls, paths};
 use serde::{Deserialize, Serialize, de::Error as _};
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
 use swarm_types::{NodeId, Platform, ServiceId, TaskId, Timestamp, validate::ImageReference};
 
 const DIGEST_PREFIX: &str = "sha256:";
@@ -195,8 +199,8 @@ pub struct ImageCopy {
     pub platform: Platform,
     /// False if the node has the image only under the [agent's tag](ImageName::agent_tag).
     pub has_name: bool,
-    /// Whether the engine has pulled or pushed the image under this name. The containerd store does
-    /// not tell.
+    /// Whether the engine has pulled or pushed the image under this name. The containerd store tells
+    /// that only from API 1.53 on.
     pub is_in_registry: bool,
     /// The time of the build, or the later time at which the operator gave the image this name.
     pub created_at: Timestamp,
@@ -323,6 +327,12 @@ pub struct FindImageResponse {
     pub is_incomplete: bool,
     /// The builds to which services pin the tag. Only a manager receives them.
     pub deployed: BTreeSet<ImageName>,
+    /// The last time at which a service got each of `deployed`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub deployed_at: BTreeMap<ImageName, Timestamp>,
+    /// Whether a service has the tag without a digest. Only a manager learns that.
+    #[serde(default)]
+    pub is_deployed_unpinned: bool,
     /// The hostname of a worker whose tag does not count. Set only if there is no source.
     pub ignored_worker: Option<String>,
     /// The architecture of a build that the caller cannot run. It explains why there is no source.

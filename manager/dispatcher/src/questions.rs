@@ -93,6 +93,12 @@ pub(crate) async fn find_image(
     let mut search = ImageSearch::default();
     while let Some((node, response)) = open.next_response().await {
         let Some(stored) = state.node(node) else { continue };
+        // A node whose engine has failed may have the image, like a silent one.
+        if let FromAgent::ImageCopy { has_failed: true, .. }
+        | FromAgent::ImageList { has_failed: true, .. } = response
+        {
+            continue;
+        }
         search.response_count += 1;
 
         match (method, response) {

@@ -14,7 +14,7 @@ use futures_util::{
 use serde::Deserialize;
 use serde_json::Value;
 use std::{io, path::PathBuf, time::Duration};
-use swarm_protocol::images::ImageList;
+use swarm_protocol::images::{ImageList, ImageName};
 use swarm_types::Timestamp;
 use tokio::sync::mpsc;
 
@@ -35,6 +35,8 @@ pub struct EngineImage {
     pub os: String,
     /// Only the containerd store has it, from API 1.48 on.
     pub descriptor: Value,
+    /// Only the containerd store has it, from API 1.53 on.
+    pub identity: Value,
     pub config: Value,
     pub created: Value,
     pub metadata: Value,
@@ -54,6 +56,14 @@ impl EngineImage {
     /// Returns the tags and the references with a digest.
     pub fn references(&self) -> impl Iterator<Item = &String> {
         self.tags().chain(self.repo_digests.iter().flatten())
+    }
+
+    /// Whether the engine has recorded a pull from the repository, or a push to it.
+    pub fn names_as_source(&self, repository: &str) -> bool {
+        let pulls = self.identity["Pull"].as_array().into_iter().flatten();
+        pulls
+            .filter_map(|pull| ImageName::parse(pull["Repository"].as_str()?))
+            .any(|source| source.repository() == repository)
     }
 
     pub fn created_at(&self) -> Timestamp {
@@ -78,6 +88,15 @@ pub struct ImageStore {
     pub root: Option<PathBuf>,
 }
 
+impl ImageStore {
+    /// `info` is the response of `GET /info`.
+    #[must_use]
+    pub fn is_containerd_in(info: &Value) -> bool {
+        let mut driver_status = info["DriverStatus"].as_array().into_iter().flatten();
+        driver_status.any(|pair| pair[1] == "io.containerd.snapshotter.v1")
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImageListing {
     Final,
@@ -92,11 +111,10 @@ impl Engine {
 
         Box::pin(async move {
             let info = request.await?;
-            let mut driver_status = info["DriverStatus"].as_array().into_iter().flatten();
             let root = if is_local { info["DockerRootDir"].as_str() } else { None };
 
             Ok(ImageStore {
-                is_containerd: driver_status.any(|pair| pair[1] == "io.containerd.snapshotter.v1"),
+                is_containerd: ImageStore::is_containerd_in(&info),
                 driver: info["Driver"].as_str().unwrap_or_default().to_owned(),
                 root: root.map(PathBuf::from),
             })
@@ -199,4 +217,25 @@ fn read_load_result(response: EngineResponse) -> EngineFuture<()> {
 fn load_failure(line: &Value) -> Option<String> {
     let unpacking = line["stream"].as_str().filter(|text| text.contains("Error unpacking"));
     error_in_progress(line).or(unpacking).map(|text| text.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_identity_names_the_repositories_of_a_pulled_image() {
+        let pulled = json!({"Pull": [{"Repository": "docker.io/library/postgres"}]});
+        for (identity, repository, expected) in [
+            (&pulled, "postgres", true),
+            (&pulled, "shop", false),
+            (&json!({"Build": [{"Ref": "a1"}]}), "postgres", false),
+            (&Value::Null, "postgres", false),
+        ] {
+            let image: EngineImage = serde_json::from_value(json!({"Identity": identity})).unwrap();
+
+            assert_eq!(image.names_as_source(repository), expected, "{identity} {repository}");
+        }
+    }
 }

@@ -6,6 +6,9 @@
 //!
 //! Compose prefers the engine's image to that of the registry. The client of a Compose project
 //! therefore also asks for the image of the nodes alone.
+//!
+//! Invariant: a failure of the registry replaces no image that a service has from it.
+//! `images/deployed.rs` decides that.
 
 use crate::gateway::{
     backends::{
@@ -15,7 +18,8 @@ use crate::gateway::{
     },
     http::{
         body,
-        reply::{self, Body, parse_success},
+        lookup::read_lookup,
+        reply::{self, Body},
         status::{ApiError, no_manager},
         target::{Target, query_pairs},
     },
@@ -25,6 +29,7 @@ use crate::{
     images::{ImageError, Images, RegistryAccess},
     membership::{ManagerView, Membership},
 };
+use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -41,12 +46,15 @@ use swarm_types::{
     Platform, STACK_LABEL,
     deploy::{NODES_ONLY_FLAG, NodeImage},
     distribution::Distribution,
+    lookup::Lookup,
     registry_attempts::{RegistryCredentials, is_registry_refusal},
 };
 use tokio::time::timeout;
 
 /// A registry that hangs must not fail the search on the nodes.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Without a verdict, the first deployment pins a pulled image as a build. The client waits 120 s.
+const DOCKER_HUB_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct ImagePinning {
     pub(crate) engine: Engine,
@@ -121,7 +129,7 @@ impl ImagePinning {
         let mut spec = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
 
         let mut warning = None;
-        let changed = self.changed_tag(&spec, target, caller).await;
+        let changed = self.changed_tag(&spec, target, caller).await?;
         if let Some((name, stored)) = changed
             && client.needs_lookup(&name.to_string(), &stored)
         {
@@ -152,23 +160,29 @@ impl ImagePinning {
     }
 
     /// Returns the image of the spec and the stored one, if the former has no digest and they
-    /// differ.
+    /// differ. Fails if the stored one is unknown, because the update could then remove its digest.
     async fn changed_tag(
         &self,
         spec: &Value,
         target: &Target,
         caller: &Caller,
-    ) -> Option<(ImageName, String)> {
-        let image = spec.pointer(IMAGE_POINTER)?.as_str()?;
-        let name = ImageName::parse(image).filter(|name| name.digest().is_none())?;
+    ) -> Result<Option<(ImageName, String)>, ApiError> {
+        let image = spec.pointer(IMAGE_POINTER).and_then(Value::as_str).unwrap_or_default();
+        let Some(name) = ImageName::parse(image).filter(|name| name.digest().is_none()) else {
+            return Ok(None);
+        };
 
-        let stored = self
-            .manager
-            .fetch_if_leader(Method::GET, &target.at(target.path.strip_suffix("/update")?), caller)
-            .await?;
-        let stored =
-            parse_success::<Value>(&stored)?["Spec"].pointer(IMAGE_POINTER)?.as_str()?.to_owned();
-        (stored != image).then_some((name, stored))
+        let Some(path) = target.path.strip_suffix("/update") else { return Ok(None) };
+        let response =
+            self.manager.fetch(Method::GET, &target.at(path), caller, Bytes::new()).await;
+        let response = response.ok_or_else(|| no_manager(&self.membership.view()))?;
+
+        // The manager reports a missing service.
+        let Some(service) = read_lookup(&response).into_result()? else { return Ok(None) };
+        match service["Spec"].pointer(IMAGE_POINTER).and_then(Value::as_str) {
+            Some(stored) if stored != image => Ok(Some((name, stored.to_owned()))),
+            _ => Ok(None),
+        }
     }
 
     /// Returns what a client gets from `/distribution`.
@@ -232,9 +246,8 @@ impl ImagePinning {
         scope: LookupScope<'_>,
     ) -> Result<Option<NodeImage>, ImageError> {
         let Some(images) = &self.images else { return Ok(None) };
-        let Some((stored_name, source)) = images.locate(name, SearchKind::ForClient).await? else {
-            return Ok(None);
-        };
+        let located = images.locate_for_services(name, SearchKind::ForClient).await?;
+        let Some((stored_name, source, deployed)) = located else { return Ok(None) };
         let copy = &source.copy;
 
         // The agent's copy of a tag may be old.
@@ -245,51 +258,64 @@ impl ImagePinning {
         // A node of 0.2.0 describes too little.
         let Some(exposed_ports) = copy.exposed_ports.clone() else { return Ok(None) };
 
-        let is_built = name.digest().is_none() && !self.is_in_registry(name, copy, scope).await;
-        let digest = if !is_built {
-            copy.manifest_digest.clone()
-        } else if name.has_registry() {
-            // A digest under such a name stands for a manifest in that registry.
-            None
-        } else {
-            images.pin(&source, name).await?.digest().map(str::to_owned)
-        };
-
-        Ok(Some(NodeImage {
-            digest,
+        let mut image = NodeImage {
+            digest: None,
             platform: copy.platform.clone(),
-            is_built,
+            is_built: true,
+            origin_error: None,
             tagged_at: copy.tagged_at.max(copy.created_at),
             exposed_ports,
-        }))
+        };
+        let failure = match self.find_manifest(name, copy, scope).await {
+            Lookup::Found(()) => {
+                let digest = copy.manifest_digest.clone();
+                return Ok(Some(NodeImage { digest, is_built: false, ..image }));
+            }
+            Lookup::Absent => None,
+            Lookup::Unknown(cause) => Some(cause),
+        };
+
+        // A digest under such a name stands for a manifest in that registry.
+        if name.has_registry() {
+            return Ok(Some(NodeImage { origin_error: failure, ..image }));
+        }
+
+        let pinned = images.pin(&source, name).await?;
+        image.digest = pinned.digest().map(str::to_owned);
+        // A cluster without a registry never gets a verdict, and still deploys its builds.
+        if failure.is_some() && !images.may_replace(&deployed, name, copy, &pinned).await? {
+            image.origin_error = failure;
+        }
+        Ok(Some(image))
     }
 
-    /// The containerd store does not tell a pull from a build, so the registry is asked.
-    async fn is_in_registry(
+    /// Tells whether the registry has the copy. The containerd store may not tell a pull from a
+    /// build. A refusal is no verdict, because it also hides a private image.
+    async fn find_manifest(
         &self,
         name: &ImageName,
         copy: &ImageCopy,
         scope: LookupScope<'_>,
-    ) -> bool {
-        if copy.is_in_registry {
-            return true;
+    ) -> Lookup<()> {
+        if copy.is_in_registry || name.digest().is_some() {
+            return Lookup::Found(());
         }
-        let Some(digest) = &copy.manifest_digest else { return false };
+        let Some(digest) = &copy.manifest_digest else { return Lookup::Absent };
         let Some(manifest) = ImageName::parse(&format!("{}@{digest}", name.repository())) else {
-            return false;
+            return Lookup::Absent;
         };
 
-        let lookup = self.ask_registry(&manifest, scope);
-        if name.has_registry() {
-            matches!(timeout(REGISTRY_TIMEOUT, lookup).await, Ok(Ok(_)))
-        } else {
-            // A wrong "no" would pin a pulled image as a build.
-            lookup.await.is_ok()
+        let time_limit = if name.has_registry() { REGISTRY_TIMEOUT } else { DOCKER_HUB_TIMEOUT };
+        match timeout(time_limit, self.ask_registry(&manifest, scope)).await {
+            Ok(Ok(_)) => Lookup::Found(()),
+            Ok(Err(error)) if error.status == StatusCode::NOT_FOUND => Lookup::Absent,
+            Ok(Err(error)) => Lookup::Unknown(error.message),
+            Err(_) => Lookup::Unknown(format!("no response within {} s", time_limit.as_secs())),
         }
     }
 
-    /// Returns a response for `/distribution`, or `None` after a failure, which leaves the tag to
-    /// each node, as in Docker.
+    /// Returns a response for `/distribution`. After `None` a service keeps its digest, and a new
+    /// one leaves the tag to each node, as in Docker.
     async fn pin_to_cluster(&self, name: &ImageName) -> Option<Value> {
         let is_manager = self.membership.view().manager == ManagerView::Ready;
         let images = self.images.as_ref()?;
@@ -298,11 +324,13 @@ impl ImagePinning {
         }
 
         let pinned = async {
-            let Some((stored_name, source)) = images.locate(name, SearchKind::ForService).await?
-            else {
-                return Ok(None);
-            };
+            let located = images.locate_for_services(name, SearchKind::ForService).await?;
+            let Some((stored_name, source, deployed)) = located else { return Ok(None) };
+
             let pinned = images.pin(&source, &stored_name).await?;
+            if !images.may_replace(&deployed, name, &source.copy, &pinned).await? {
+                return Ok(None);
+            }
             tracing::info!(
                 image = %name,
                 %pinned,

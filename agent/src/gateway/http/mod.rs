@@ -3,6 +3,7 @@
 pub(super) mod body;
 pub(super) mod connection;
 pub(super) mod filters;
+pub(super) mod lookup;
 pub(super) mod proxy;
 pub(super) mod reply;
 pub mod request_reader;

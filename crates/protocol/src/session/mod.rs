@@ -119,9 +119,21 @@ pub enum FromAgent {
     /// The response to [`FromManager::Diagnose`].
     Diagnosis { request_id: u64, diagnosis: Box<NodeDiagnosis> },
     /// The response to [`FromManager::FindImage`].
-    ImageCopy { request_id: u64, copy: Option<crate::images::ImageCopy> },
+    ImageCopy {
+        request_id: u64,
+        copy: Option<crate::images::ImageCopy>,
+        /// The engine has failed, so the node may have the image.
+        #[serde(default)]
+        has_failed: bool,
+    },
     /// The response to [`FromManager::ListImages`].
-    ImageList { request_id: u64, images: crate::images::ImageList },
+    ImageList {
+        request_id: u64,
+        images: crate::images::ImageList,
+        /// The engine has failed, so the node may have any image.
+        #[serde(default)]
+        has_failed: bool,
+    },
     /// The response to [`FromManager::ReportUsage`]. It omits the volumes if the manager has their
     /// revision.
     Usage { report: Box<crate::usage::UsageReport>, volumes: Option<Arc<crate::usage::VolumeList>> },

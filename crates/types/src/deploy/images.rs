@@ -53,6 +53,9 @@ pub struct NodeImage {
     pub platform: Platform,
     /// False if the image was pulled or pushed. The digest is then that of the registry.
     pub is_built: bool,
+    /// Why it is unknown whether the image was built or pulled. It then replaces no deployed image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_error: Option<String>,
     /// The time of the build, or the later time of its tag.
     pub tagged_at: Timestamp,
     /// The lowest TCP ports of its `EXPOSE`.

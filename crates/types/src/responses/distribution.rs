@@ -15,6 +15,8 @@ pub struct Distribution {
 #[derive(Debug, Deserialize)]
 pub struct Descriptor {
     pub digest: String,
+    #[serde(default, rename = "mediaType")]
+    pub media_type: String,
 }
 
 /// An OCI platform. Its JSON differs from a node's `Platform`.
@@ -126,7 +128,7 @@ mod tests {
             os: os.into(),
         });
         let distribution = Distribution {
-            descriptor: Descriptor { digest: String::new() },
+            descriptor: Descriptor { digest: String::new(), media_type: String::new() },
             platforms: Some(given.into()),
         };
         let shown: Vec<String> = distribution

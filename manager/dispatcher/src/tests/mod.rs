@@ -3,6 +3,7 @@
 mod copied_hosts;
 mod heartbeats;
 mod history;
+mod image_searches;
 mod large_frames;
 mod leaders;
 mod many_nodes;

@@ -273,7 +273,7 @@ impl Agent {
             tunnel: None,
             has_logs: true,
             remote_access: None,
-            has_images: false,
+            has_images: true,
             accepts_large_frames: world.accepts_large_frames,
             history: world.history.clone(),
         };

@@ -13,7 +13,9 @@
 //! 4. The image that a manager has pulled.
 //! 5. The registry.
 //!
-//! Invariant: each change of a service's image has a note, and so has each tag without a digest.
+//! Invariants:
+//! - Each change of a service's image has a note, and so has each tag without a digest.
+//! - A failed look-up changes no image that the stack has.
 
 use super::ProjectPlan;
 use crate::history::{revision_of, stack_services};
@@ -188,7 +190,12 @@ impl Tag {
         let is_looked_up = self.lookup.is_some();
         if is_pulled && is_looked_up {
             return match self.in_registry() {
-                Some(image) => Ok(Choice::Pulled(image)),
+                Some(image) => match self.on_nodes() {
+                    Some(build) if build.is_built && self.resolves_to(build) => {
+                        Ok(Choice::Built(build))
+                    }
+                    _ => Ok(Choice::Pulled(image)),
+                },
                 None => Err(ChoiceError::PullFailed(self.line.clone())),
             };
         }
@@ -218,6 +225,10 @@ impl Tag {
     /// Whether the stack's image is later than the build, and not itself a build.
     fn is_superseded(&self, build: &NodeImage) -> bool {
         let Some(known) = &self.known else { return false };
+        // The operator may only have pulled the image.
+        if build.origin_error.is_some() {
+            return true;
+        }
         if build.tagged_at > known.since {
             return false;
         }
@@ -227,11 +238,18 @@ impl Tag {
             return true;
         }
 
-        // The nodes pull by digest, so their tag still names the build after `--pull`. Where no
-        // registry has the tag, `/distribution` responds with the build.
-        let registry_has_tag =
-            self.in_registry().is_some_and(|image| Some(&image.digest) != build.digest.as_ref());
-        known.is_confirmed || registry_has_tag
+        // The nodes pull by digest, so their tag still names the build after `--pull`.
+        let may_be_pulled = match self.in_registry() {
+            Some(_) => !self.resolves_to(build),
+            // The look-up has failed, unless the policy has prevented it.
+            None => self.policy != PullPolicy::Never,
+        };
+        known.is_confirmed || may_be_pulled
+    }
+
+    /// Where no registry offers the tag, `/distribution` responds with the build.
+    fn resolves_to(&self, build: &NodeImage) -> bool {
+        self.in_registry().is_some_and(|image| Some(&image.digest) == build.digest.as_ref())
     }
 
     /// Returns whether the image has a digest. The `platform` of the file wins.
@@ -273,15 +291,25 @@ impl Tag {
         let digest = digest_of(image_of(spec));
         let has_tag_moved =
             self.in_registry().is_some_and(|image| Some(image.digest.as_str()) != digest);
-        let has_unusable_build = self.on_nodes().is_some_and(|image| {
-            let is_new = self.known.as_ref().is_none_or(|known| known.since < image.tagged_at);
-            image.is_built && image.digest.is_none() && is_new
-        });
+        let new_on_nodes = self
+            .on_nodes()
+            .filter(|image| self.known.as_ref().is_none_or(|known| known.since < image.tagged_at));
+        let has_unusable_build =
+            new_on_nodes.is_some_and(|image| image.is_built && image.digest.is_none());
+        let origin_error = new_on_nodes.and_then(|image| image.origin_error.as_ref());
 
         match choice {
             _ if is_pulled && self.lookup.is_none() => {
                 Some(format!("does not pull {line}, because the client has asked no registry"))
             }
+            Choice::Built(_) if is_pulled => Some(format!(
+                "does not pull {line}, because no registry offers it; it runs the image of a \
+                 manager"
+            )),
+            Choice::Known(_) if let Some(cause) = origin_error => Some(format!(
+                "keeps its image, because the registry does not tell whether the {line} on a \
+                 manager is a build: {cause}"
+            )),
             Choice::Known(_) | Choice::FirstPull(_) if has_unusable_build && digest.is_some() => {
                 Some(format!(
                     "unlike in Compose, it does not run the build of {line} on a manager, because \

@@ -40,6 +40,7 @@ fn plan(world: &World, file: &str, facts: &str) -> (String, String) {
             "built" => lookup["Nodes"] = on_nodes(true, now),
             "old-build" => lookup["Nodes"] = on_nodes(true, Timestamp::default()),
             "pulled" => lookup["Nodes"] = on_nodes(false, now),
+            "429" => lookup["Nodes"]["OriginError"] = json!("toomanyrequests"),
             "unasked" => project["ImageLookups"] = json!({}),
             "--pull" => project["Pull"] = json!(true),
             "every" => {
@@ -107,6 +108,26 @@ fn an_unchanged_line_keeps_its_digest_until_a_pull_or_a_build() {
     ] {
         expect(&world, "db=pg:1", facts, image, note);
     }
+}
+
+#[test]
+fn a_failed_lookup_changes_no_image() {
+    let world = World::deployed(&expand("db=pg:1@a"));
+
+    for (facts, image, note) in [
+        ("built:c 429", "pg:1@a", "on a manager is a build: toomanyrequests"),
+        ("built:c 429 Never", "pg:1@a", "on a manager is a build: toomanyrequests"),
+        ("built 429", "pg:1@a", "on a manager is a build: toomanyrequests"),
+        ("built:c 429 --pull", "error", "could not pull pg:1"),
+        ("old-build:c 429", "pg:1@a", ""),
+        ("old-build:c", "pg:1@a", ""),
+        ("old-build:c Never", "pg:1@c", "another build"),
+        ("built:c", "pg:1@c", "another build"),
+        ("registry:c built:c --pull", "pg:1@c", "does not pull pg:1"),
+    ] {
+        expect(&world, "db=pg:1", facts, image, note);
+    }
+    expect(&World::new(), "db=pg:1", "built:c 429", "pg:1@c", "");
 }
 
 #[test]

@@ -31,9 +31,9 @@ use swarm_protocol::{
     },
     node_stream::OpenStreamQuery,
 };
-use swarm_state::State;
+use swarm_state::{Service, State};
 use swarm_store::call::CallError;
-use swarm_types::{ImageSharing, NodeId, NodeState, Role, TaskState};
+use swarm_types::{ImageSharing, NodeId, NodeState, Role, ServiceSpec, TaskState, Timestamp};
 use tokio::{sync::oneshot, time::Instant};
 
 /// The nodes of one deployment share a search for this time, because a search may reach all nodes.
@@ -108,7 +108,7 @@ impl NodeStreams {
             self.shared_search(caller, &query)?.await
         });
         if is_client {
-            response.deployed = deployed_builds(&state, &query.name);
+            add_deployed_images(&mut response, &state, &query.name);
             let digests = || response.deployed.iter().filter_map(ImageName::digest);
             let records = state.services().flat_map(|service| {
                 digests().filter_map(|digest| service.image_configs.get(digest))
@@ -334,17 +334,38 @@ fn check_caller(
     Err(CallError::new(StatusCode::FORBIDDEN, format!("no task of this node has the image {name}")))
 }
 
-/// Returns the digests to which services pin the tag.
-fn deployed_builds(state: &State, tag: &ImageName) -> BTreeSet<ImageName> {
-    let images = state.services().filter_map(|service| {
-        Some(&service.current.spec.task_template.container_spec.as_ref()?.image)
-    });
-    let has_tag = |image: &&String| {
-        image
-            .split_once('@')
-            .is_some_and(|(named, _)| ImageName::parse(named).as_ref() == Some(tag))
-    };
-    images.filter(has_tag).filter_map(|image| ImageName::parse(image)).collect()
+/// Adds what the services with the tag run.
+fn add_deployed_images(response: &mut FindImageResponse, state: &State, tag: &ImageName) {
+    for service in state.services() {
+        let image = image_in(&service.current.spec);
+        let named = image.split_once('@').map_or(image, |(named, _)| named);
+        if ImageName::parse(named).as_ref() != Some(tag) {
+            continue;
+        }
+
+        if named == image {
+            response.is_deployed_unpinned = true;
+        } else if let Some(pinned) = ImageName::parse(image) {
+            let latest = response.deployed_at.entry(pinned.clone()).or_default();
+            *latest = find_image_time(state, service).max(*latest);
+            response.deployed.insert(pinned);
+        }
+    }
+}
+
+/// Returns when the service got its image, as far as its history tells.
+fn find_image_time(state: &State, service: &Service) -> Timestamp {
+    let image = image_in(&service.current.spec);
+    let newest_first = state.former_revisions(service.id).iter().rev();
+
+    match newest_first.take_while(|former| image_in(&former.stored.spec) == image).last() {
+        Some(first_with_image) => first_with_image.api.created_at,
+        None => service.revision.created_at,
+    }
+}
+
+fn image_in(spec: &ServiceSpec) -> &str {
+    spec.task_template.container_spec.as_ref().map_or("", |container| &container.image)
 }
 
 /// Returns the manager with the oldest task that awaits the image. All managers choose the same
