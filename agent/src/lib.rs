@@ -36,6 +36,7 @@
 //! - `logs.rs`, `log_files/`: sends the logs of tasks; searches them, and keeps those of removed
 //!   containers (`archive.rs`, `retention.rs`).
 //! - `disk.rs`: when a disk counts as full; the node's description then tells the scheduler.
+//!   `engine_dirs.rs` finds the disks of the engine.
 //! - `images/`: builds with BuildKit (`build/`), sends and fetches the layers of images, records
 //!   the times of tags (`tag_times.rs`), and removes old images (`gc.rs`, by default those of
 //!   `fetched.rs`). `resolution.rs` decides which image a tag names.
@@ -89,6 +90,7 @@ mod backing_name;
 mod blocking;
 mod container_root;
 mod disk;
+mod engine_dirs;
 mod engine_error;
 pub mod helpers;
 mod log_files;

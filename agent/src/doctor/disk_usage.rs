@@ -1,7 +1,7 @@
 //! Finds the container that takes the most space on a disk. `docker system df` omits logs and
 //! binds, and has no time limit.
 
-use crate::blocking::run_blocking;
+use crate::{blocking::run_blocking, engine_dirs::EngineDirs};
 use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
 use std::{
@@ -74,12 +74,14 @@ impl DiskUser {
 pub(super) async fn find_largest_user(
     engine: &Engine,
     dir: &Path,
+    engine_dirs: &EngineDirs,
     deadline: Instant,
 ) -> Option<DiskUser> {
     let scan = DiskScan {
         engine,
         dir,
         device: Inode::resolve(dir, LinkPolicy::All).ok()?.metadata.dev(),
+        has_layers: engine_dirs.has_images_beside(dir),
         deadline,
     };
     let listing = scan.engine_until_deadline()?.list_containers(ContainerListing::All, &[]);
@@ -102,6 +104,8 @@ struct DiskScan<'a> {
     engine: &'a Engine,
     dir: &'a Path,
     device: u64,
+    /// Whether the writable layers of the containers are on this disk.
+    has_layers: bool,
     deadline: Instant,
 }
 
@@ -118,7 +122,8 @@ impl DiskScan<'_> {
 
         if let Some(layer) = inspected["GraphDriver"]["Data"]["UpperDir"].as_str() {
             sizes.push((Storage::WritableLayer, self.measure(layer.as_ref()).await));
-        } else if let Some(engine) = self.engine_until_deadline()
+        } else if self.has_layers
+            && let Some(engine) = self.engine_until_deadline()
             && let Ok(sized) = engine.measure_container(id).json().await
         {
             // The containerd store names no directory.

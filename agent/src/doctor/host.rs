@@ -10,6 +10,7 @@ use crate::{
     backend::BackendError,
     blocking::run_blocking,
     chain,
+    engine_dirs::EngineDirs,
     executor::Executor,
     helpers::HelperTable,
     identity::{address::system_address, interfaces::interfaces, manager_dir::ManagerDir},
@@ -65,13 +66,11 @@ impl HostChecks {
             check_helpers(self.helpers, &self.state_dir)
         );
 
-        let mut dirs = vec![self.state_dir.clone()];
-        dirs.extend(
-            info.as_ref().ok().and_then(|info| info["DockerRootDir"].as_str()).map(PathBuf::from),
-        );
-        // The engine's directory is absent if the engine runs in another mount namespace.
-        dirs.retain(|dir| dir.exists());
-        let disks = join_all(dirs.into_iter().map(|dir| self.check_disk(dir, deadline))).await;
+        let engine_info = info.as_ref().cloned().unwrap_or_default();
+        let engine_dirs = run_blocking(move || EngineDirs::locate(&engine_info)).await;
+        let dirs = [&self.state_dir].into_iter().chain(&engine_dirs.all).filter(|dir| dir.exists());
+        let disks = dirs.map(|dir| self.check_disk(dir.clone(), &engine_dirs, deadline));
+        let disks = join_all(Vec::from_iter(disks)).await;
 
         let manager_dir = ManagerDir::new(&self.state_dir);
         let set_aside = run_blocking(move || manager_dir.check_set_aside()).await;
@@ -91,11 +90,11 @@ impl HostChecks {
         unexplained.iter().map(ask_about_forwarding).collect()
     }
 
-    async fn check_disk(&self, dir: PathBuf, deadline: Instant) -> Finding {
+    async fn check_disk(&self, dir: PathBuf, dirs: &EngineDirs, deadline: Instant) -> Finding {
         let path = dir.clone();
         let mut finding = run_blocking(move || observe_disk(&path)).await;
         if finding.severity != Severity::Ok
-            && let Some(largest) = find_largest_user(&self.engine, &dir, deadline).await
+            && let Some(largest) = find_largest_user(&self.engine, &dir, dirs, deadline).await
         {
             finding.message = format!("{}; {}", finding.message, largest.describe());
             finding.advice = largest.advise();

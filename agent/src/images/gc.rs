@@ -1,13 +1,15 @@
-//! Removes old images while the engine's disk is too full: those that the agent has fetched, and
+//! Removes old images while their disk is too full: those that the agent has fetched, and
 //! with `image-gc-threshold` the others too.
 
 use super::{
     ImageError, Images,
     fetched::{FetchRecord, is_fetched},
 };
-use crate::{chain, disk::DiskUsage};
+use crate::{blocking::run_blocking, chain, disk::DiskUsage, engine_dirs::EngineDirs};
 use std::{
     collections::BTreeSet,
+    io,
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 use swarm_engine::{ContainerListing, Engine, EngineImage};
@@ -52,23 +54,30 @@ impl Images {
         Ok(names)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this directory is the engine's")]
+    async fn locate_image_dirs(&self) -> Result<Vec<PathBuf>, ImageError> {
+        if !self.engine.is_local() {
+            return Ok(Vec::new());
+        }
+
+        let info = self.engine.system_info().json().await?;
+        Ok(run_blocking(move || EngineDirs::locate(&info)).await.of_images)
+    }
+
     async fn free_disk(&self, threshold_percent: Option<u8>) -> Result<(), ImageError> {
         let records = self.fetched.records().await;
         if threshold_percent.is_none() && records.is_empty() {
             return Ok(());
         }
 
-        let root = match self.engine.image_store().await?.root.filter(|root| root.exists()) {
-            Some(root) => root,
-            None if threshold_percent.is_none() => return Ok(()),
-            None => {
-                return Err(std::io::Error::other("the engine's disk is on another host").into());
-            }
-        };
+        let dirs = self.locate_image_dirs().await?;
+        if dirs.is_empty() {
+            return match threshold_percent {
+                None => Ok(()),
+                Some(_) => Err(io::Error::other("the engine's disk is on another host").into()),
+            };
+        }
 
-        let is_above =
-            |percent: u8| DiskUsage::of(&root).map(|disk| disk.percent() >= percent.into());
+        let is_above = |percent: u8| is_any_above(&dirs, percent);
         let percent_for_fetched =
             threshold_percent.map_or(PRESSURE_PERCENT, |percent| percent.min(PRESSURE_PERCENT));
         if !is_above(percent_for_fetched)? {
@@ -132,6 +141,15 @@ impl Images {
         // The operator may pull such an image later.
         Ok(self.fetched.edit(|records| records.retain(|(id, _)| !gone.contains(id))).await?)
     }
+}
+
+fn is_any_above(dirs: &[PathBuf], percent: u8) -> io::Result<bool> {
+    for dir in dirs {
+        if DiskUsage::of(dir)?.percent() >= percent.into() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the ids of the images of all containers, also of those that do not run.

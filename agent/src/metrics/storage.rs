@@ -1,7 +1,9 @@
 //! Caches the named volumes and the disk usage of the engine, so that a hanging engine delays no
 //! usage report.
 
-use crate::{blocking::run_blocking, chain, task_labels::LABEL_VOLUME_OWNER};
+use crate::{
+    blocking::run_blocking, chain, engine_dirs::EngineDirs, task_labels::LABEL_VOLUME_OWNER,
+};
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -29,7 +31,7 @@ pub(super) struct StorageCache {
 struct RefreshProgress {
     started_at: Option<Instant>,
     /// Kept until a refresh fails, because the engine starts several processes for each `/info`.
-    root_dir: Option<PathBuf>,
+    dirs: Option<Vec<PathBuf>>,
 }
 
 impl StorageCache {
@@ -70,15 +72,16 @@ impl StorageCache {
             self.volumes.send_replace(Some(Arc::new(revised)));
         }
 
-        if progress.root_dir.is_none() && self.engine.is_local() {
-            progress.root_dir = read_or_log(self.engine.system_info().json())
-                .await
-                .and_then(|info| info["DockerRootDir"].as_str().map(PathBuf::from));
+        if progress.dirs.is_none()
+            && self.engine.is_local()
+            && let Some(info) = read_or_log(self.engine.system_info().json()).await
+        {
+            progress.dirs = Some(run_blocking(move || EngineDirs::locate(&info)).await.all);
         }
 
-        let root_dir =
-            if response.is_some() { progress.root_dir.clone() } else { progress.root_dir.take() };
-        self.disk.send_replace(run_blocking(move || root_dir.and_then(observe_disk)).await);
+        let dirs = if response.is_some() { progress.dirs.clone() } else { progress.dirs.take() };
+        let dirs = dirs.unwrap_or_default();
+        self.disk.send_replace(run_blocking(move || observe_fullest_disk(dirs)).await);
     }
 }
 
@@ -88,6 +91,11 @@ async fn read_or_log(request: EngineRequest<Value>) -> Option<Value> {
         tracing::debug!(error = %chain(error), "could not query the engine for the usage report");
     }
     result.ok()
+}
+
+fn observe_fullest_disk(dirs: Vec<PathBuf>) -> Option<DiskUsage> {
+    let used_share = |disk: &DiskUsage| disk.used_bytes as f64 / disk.total_bytes.max(1) as f64;
+    dirs.into_iter().filter_map(observe_disk).max_by(|a, b| used_share(a).total_cmp(&used_share(b)))
 }
 
 /// The total excludes the blocks reserved for root, as the percentage of `df` does. An engine in

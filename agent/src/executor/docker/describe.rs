@@ -1,9 +1,10 @@
 //! Builds the node description from the engine's `/info` and `/plugins`.
 
-use crate::disk::DiskUsage;
 use crate::{blocking::run_blocking, error_chain::chain, executor::devices::observe_devices};
+use crate::{disk::DiskUsage, engine_dirs::EngineDirs};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use swarm_engine::{
     Engine, ManagedPlugin,
     models::{GenericResourcesInner, PluginsInfo, SystemInfo},
@@ -16,30 +17,44 @@ use swarm_types::{
 /// Every node supports this driver, whether or not its engine lists it.
 const OVERLAY: &str = "overlay";
 
-/// Lists the plugins that `/info` omits. Returns none on failure; the next refresh retries.
-pub(super) async fn managed_plugins(engine: &Engine) -> Vec<ManagedPlugin> {
-    match engine.list_plugins().await {
-        Ok(plugins) => plugins.unwrap_or_default(),
-        Err(error) => {
-            tracing::debug!(error = %chain(&error), "could not list the engine's managed plugins");
-            Vec::new()
+/// The plugins that `/info` omits, as the engine has last listed them.
+#[derive(Default)]
+pub(super) struct ManagedPlugins(Mutex<Arc<Vec<ManagedPlugin>>>);
+
+impl ManagedPlugins {
+    /// Keeps the last list after a failure, because tasks avoid a node that lacks their plugin.
+    pub(super) async fn observe(&self, engine: &Engine) -> Arc<Vec<ManagedPlugin>> {
+        let listed = engine.list_plugins().await;
+
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match listed {
+            Ok(plugins) => *last = Arc::new(plugins.unwrap_or_default()),
+            Err(error) => {
+                tracing::debug!(error = %chain(&error), "could not list the engine's managed plugins")
+            }
         }
+        Arc::clone(&last)
     }
 }
 
-/// Whether the engine's disk was full at the last observation.
+/// Whether a disk of the engine was full at the last observation.
 #[derive(Default)]
 pub(super) struct DiskState(AtomicBool);
 
 impl DiskState {
-    /// Returns whether the disk is full. The engine must run on this host. Its directory is absent
-    /// if it runs in another mount namespace, and the disk then never counts as full.
+    /// Returns whether a disk is full. The engine must run on this host. Its directories are absent
+    /// if it runs in another mount namespace, and no disk then counts as full.
     pub(super) async fn observe(&self, info: &SystemInfo) -> bool {
-        let Some(dir) = info.docker_root_dir.clone() else { return false };
+        let info = serde_json::json!(info);
         let was_full = self.0.load(Ordering::Relaxed);
-        let is_full = run_blocking(move || DiskUsage::of(dir.as_ref()))
-            .await
-            .is_ok_and(|disk| disk.is_full(was_full));
+        let is_full = run_blocking(move || {
+            EngineDirs::locate(&info).all.iter().any(|dir| match DiskUsage::of(dir) {
+                Ok(disk) => disk.is_full(was_full),
+                // The doctor reports a disk that fails.
+                Err(_) => was_full,
+            })
+        })
+        .await;
 
         match (self.0.swap(is_full, Ordering::Relaxed), is_full) {
             (false, true) => tracing::error!(
@@ -177,6 +192,26 @@ mod tests {
         );
     }
     /// Disabled plugins are omitted, and a setting without a value is accepted.
+    #[tokio::test]
+    async fn a_failed_listing_keeps_the_plugins() {
+        let listed = r#"[{"Name":"nfs","Enabled":true,"Config":{"Interface":{}}}]"#;
+        let mut listings = [(200, listed), (500, ""), (200, "[]")].into_iter();
+        let (_dir, address) = super::super::stub_dockerd::engine(move |request| {
+            let (status, body) = if request.contains("/plugins") {
+                listings.next().unwrap()
+            } else {
+                (200, r#"{"ApiVersion":"1.41"}"#)
+            };
+            (status, body.to_owned())
+        });
+        let engine = Engine::at(&address).unwrap();
+        let plugins = ManagedPlugins::default();
+
+        for count in [1, 1, 0] {
+            assert_eq!(plugins.observe(&engine).await.len(), count);
+        }
+    }
+
     #[test]
     fn the_description_includes_managed_plugins() {
         let plugin = |name: &str, enabled: bool, types: serde_json::Value| {

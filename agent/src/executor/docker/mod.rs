@@ -117,6 +117,7 @@ pub struct DockerExecutor {
     job_journal: Option<JobJournal>,
     freeze_journal: Option<swarm_volumes::FreezeJournal>,
     disk_state: describe::DiskState,
+    plugins: describe::ManagedPlugins,
     root_dir_tx: watch::Sender<Option<PathBuf>>,
     network_status_rx: OnceLock<watch::Receiver<NetworkStatus>>,
     network_prefix: OnceLock<Prefix>,
@@ -172,6 +173,7 @@ impl DockerExecutor {
             job_journal: None,
             freeze_journal: None,
             disk_state: describe::DiskState::default(),
+            plugins: describe::ManagedPlugins::default(),
             root_dir_tx: watch::Sender::default(),
             network_status_rx: OnceLock::new(),
             network_prefix: OnceLock::new(),
@@ -424,7 +426,7 @@ impl Executor for DockerExecutor {
             let devices =
                 if self.engine.is_local() { describe::devices(&info).await } else { Vec::new() };
             let disk_full = self.engine.is_local() && self.disk_state.observe(&info).await;
-            let plugins = describe::managed_plugins(&self.engine).await;
+            let plugins = self.plugins.observe(&self.engine).await;
 
             let mut description = describe::description(info, &plugins);
             description.engine.disk_full = disk_full;
