@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests work in their own directories")]
 
 mod engine_versions;
+mod failed_lookups;
 mod gateway;
 mod join;
 mod merged_responses;

@@ -11,6 +11,7 @@ use crate::gateway::{
     backends::nodes::error_of,
     http::{
         body,
+        lookup::read_lookup,
         reply::{self, Body, parse_success},
         status::ApiError,
         target::Target,
@@ -316,11 +317,11 @@ async fn read_object<T: Send + 'static>(
     request: EngineRequest<T>,
 ) -> Result<Option<Value>, ApiError> {
     let response = request.response().await?;
-    if response.status.is_server_error() {
-        Err(error_of(&response))
-    } else {
-        Ok(parse_success(&response))
-    }
+
+    // With the engine's 403 this node would count as one that forbids remote access, and not as
+    // silent.
+    let found = read_lookup(&response).into_result();
+    found.map_err(|error| ApiError::new(StatusCode::BAD_GATEWAY, error.message))
 }
 
 fn reservation_of(container: &Value) -> ContainerReservation {

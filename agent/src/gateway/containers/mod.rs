@@ -14,6 +14,7 @@ use super::{
     backends::engine::PassThrough as _,
     http::{
         filters::Filters,
+        lookup::read_lookup,
         reply::{Body, parse_success, relay},
         status::ApiError,
         target::{Target, parameter, percent_encoded},
@@ -115,7 +116,7 @@ impl ContainerApi {
         if let Some(container) = parameter(target, "container") {
             // The commit itself reports a missing container.
             let inspection = self.engine.inspect_container(&container).response().await?;
-            let inspected: Value = serde_json::from_slice(&inspection.body).unwrap_or_default();
+            let inspected = read_lookup(&inspection).into_result()?.unwrap_or_default();
             if is_task(&inspected["Config"]) {
                 query = format!(
                     "{query}&changes={}",

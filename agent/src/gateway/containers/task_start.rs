@@ -2,15 +2,10 @@
 
 use super::ContainerApi;
 use crate::gateway::backends::engine::PassThrough as _;
-use crate::gateway::http::{
-    reply::{Body, parse_success},
-    status::ApiError,
-    target::Target,
-};
+use crate::gateway::http::{lookup::read_lookup, reply::Body, status::ApiError, target::Target};
 use crate::{chain, task_labels::LABEL_TASK_ID};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use serde_json::Value;
 use swarm_types::TaskId;
 
 impl ContainerApi {
@@ -26,7 +21,7 @@ impl ContainerApi {
 
         // The start itself reports a missing container.
         let inspection = self.engine.inspect_container(name).response().await?;
-        let inspected: Value = parse_success(&inspection).unwrap_or_default();
+        let inspected = read_lookup(&inspection).into_result()?.unwrap_or_default();
         let task = inspected["Config"]["Labels"][LABEL_TASK_ID]
             .as_str()
             .and_then(|id| TaskId::parse(id).ok());
