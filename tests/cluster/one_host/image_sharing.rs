@@ -33,6 +33,11 @@ const CHECKS: &[Check<Cluster>] = &[
     ("the newest build counts, also while its node is away", |cluster| {
         trusting_workers(cluster, the_newest_build_counts)
     }),
+    ("a failed look-up keeps the deployed image", |cluster| {
+        trusting_workers(cluster, failed_lookups_keep_the_image)
+    }),
+    ("a pull waits for a download slot", a_pull_waits_for_a_slot),
+    ("a full disk of containerd is noticed", the_disk_of_containerd_counts),
     ("old images are removed", old_images_are_removed),
     ("a stack returns to an old build of the containerd store", a_stack_returns_to_an_old_build),
 ];
@@ -486,6 +491,122 @@ fn the_newest_build_counts(cluster: &Cluster) -> Result<()> {
         expect_stdout(sh(cluster, 1, run)?, "1")
     })?;
     remove(cluster, &["moved"])
+}
+
+/// No host reaches Docker Hub. Both services have a digest that no node has as a build, like one of
+/// a registry. A build on the third host stands for a pull, which its store cannot tell from one.
+fn failed_lookups_keep_the_image(cluster: &Cluster) -> Result<()> {
+    let idle = |image: &str| serde_json::json!({"image": image, "deploy": {"replicas": 0}});
+    let file = serde_json::json!({"services": {"stale": idle("stale"), "pulled": idle("pulled")}});
+    fs::write(cluster.host(1).dir().join("kept.yml"), file.to_string())?;
+    let deploy =
+        |flags: &str| sh(cluster, 1, &format!("$SWARM stack deploy -d -c kept.yml {flags}"));
+    let pin = |image: &str| format!("{image}:latest@sha256:{}", "a".repeat(64));
+    let services = ["project_stale", "project_pulled", "stack_stale", "stack_pulled"];
+    let pin_of = |service: &str| pin(service.rsplit('_').next().unwrap_or_default());
+
+    build(cluster, 1, "stale", 1)?;
+    deploy("--resolve-image never --compose project")?.ok()?;
+    deploy("--resolve-image never stack")?.ok()?;
+    for service in services {
+        let update = format!("--no-resolve-image --image {} {service}", pin_of(service));
+        swarm_stdout(cluster, &format!("service update -d {update}"))?;
+    }
+    build(cluster, 3, "pulled", 1)?;
+
+    let project = deploy("--compose project")?;
+    deploy("stack")?.ok()?;
+    swarm_stdout(cluster, "service update -d --image pulled stack_pulled")?;
+    update_like_docker_29(cluster, "stack_stale", "stale:latest", "")?;
+    deploy("--pull --compose project")?.fails_with("could not pull")?;
+    deploy("--pull stack")?.fails_with("could not pull")?;
+
+    for service in services {
+        ensure!(image_of(cluster, service)? == pin_of(service), "{service} has another image");
+    }
+    ensure!(project.status.success() && project.stderr.contains("keeps its image"), "{project}");
+
+    // A later build is the operator's choice.
+    build(cluster, 1, "stale", 2)?;
+    deploy("--compose project")?.ok()?;
+    deploy("stack")?.ok()?;
+    for service in ["project_stale", "stack_stale"] {
+        ensure!(image_of(cluster, service)? != pin("stale"), "{service} lacks the build");
+    }
+
+    // One build of the containerd store replaces another.
+    remove(cluster, &["project_pulled", "stack_pulled"])?;
+    fs::write(
+        cluster.host(1).dir().join("kept.yml"),
+        serde_json::json!({"services": {"app": idle("pulled")}}).to_string(),
+    )?;
+    deploy("--compose built")?.ok()?;
+    let first = image_of(cluster, "built_app")?;
+    build(cluster, 3, "pulled", 2)?;
+    deploy("--compose built")?.ok()?;
+    ensure!(image_of(cluster, "built_app")? != first, "the project lacks the second build");
+
+    remove(cluster, &["project_stale", "stack_stale", "built_app"])
+}
+
+/// Two pulls of the operator have four large layers, and the engine has three slots.
+fn a_pull_waits_for_a_slot(cluster: &Cluster) -> Result<()> {
+    let registry = Registry::start(cluster)?;
+    registry.push_images(cluster)?;
+    let docker = format!("$DOCKER --config {}", registry::config_dir(cluster, "login").display());
+    let [first, second, queued] =
+        ["first", "second", "queued"].map(|tag| registry::image(cluster, tag));
+    for (name, image) in [("first", &first), ("second", &second), ("queued", &queued)] {
+        build(cluster, 1, name, 2)?;
+        sh(cluster, 1, &format!("$DOCKER tag {name} {image} && {docker} push {image}"))?.ok()?;
+    }
+    build(cluster, 2, "queued", 1)?;
+    sh(cluster, 2, &format!("$DOCKER tag queued {queued}"))?.ok()?;
+
+    cluster
+        .host(1)
+        .sh("tc qdisc add dev eth0 root tbf rate 6mbit burst 20kb latency 200ms")?
+        .ok()?;
+    let pulls = format!(
+        "{docker} pull {first} >first.log 2>&1 & {docker} pull {second} >second.log 2>&1 &"
+    );
+    sh(cluster, 2, &pulls)?.ok()?;
+    cluster.until("both pulls", LONG_TIMEOUT, || {
+        sh(cluster, 2, "grep -q 'fs layer' first.log && grep -q 'fs layer' second.log")?.ok()
+    })?;
+    let flags = "--no-resolve-image --with-registry-auth --constraint node.hostname==h2";
+    with_login(cluster, &format!("service create -d --name queued {flags} {queued}"))?.ok()?;
+
+    let started = cluster.wait_running("queued", 1, 2 * LONG_TIMEOUT);
+    throttle(cluster, 1, false)?;
+    started?;
+    wait_for_version(cluster, "queued", 1, 2)?;
+    remove(cluster, &["queued"])
+}
+
+/// The content of containerd moves to a small file system, apart from the engine's directory.
+fn the_disk_of_containerd_counts(cluster: &Cluster) -> Result<()> {
+    let host = cluster.host(3);
+    let content = host.docker_data().join("containerd/daemon/io.containerd.content.v1.content");
+    let content = content.display();
+    let wait_for_disk = |is_full: bool| {
+        // A new agent describes its node at once.
+        cluster.agent(3).restart()?;
+        cluster.until("the state of the disk", LONG_TIMEOUT, || {
+            let node = cluster.query(&Request::get("/nodes/h3"))?;
+            ensure!((node["Description"]["Engine"]["DiskFull"] == true) == is_full, "{node}");
+            Ok(())
+        })
+    };
+
+    host.sh(&format!("mount -t tmpfs -o size=1m none {content} && fallocate -l 1M {content}/a"))?
+        .ok()?;
+    let noticed = wait_for_disk(true).and_then(|()| cluster.swarm(3, &["doctor"]));
+    host.sh(&format!("umount {content}"))?.ok()?;
+
+    let findings = noticed?.stdout;
+    ensure!(findings.contains(&format!("{content} has 0B free")), "{findings}");
+    wait_for_disk(false)
 }
 
 fn old_images_are_removed(cluster: &Cluster) -> Result<()> {
