@@ -282,7 +282,8 @@ fn check_bridges() -> Option<Finding> {
         Ok(true) => Some(Finding::warning(
             "firewall",
             BLOCKED,
-            "Restart dockerd, or accept docker_gwbridge in FORWARD",
+            "Restart dockerd; with firewall-backend=nftables or iptables=false, accept docker0 and \
+             docker_gwbridge in FORWARD instead",
         )),
         Ok(false) => None,
         Err(error) => {
@@ -294,8 +295,8 @@ fn check_bridges() -> Option<Finding> {
 /// The check `nft` reports a failure of that program.
 fn check_engine_rules() -> Option<Finding> {
     const LOST: &str = "the firewall lacks the rules of dockerd; containers still reach the \
-        outside, but dockerd cannot publish ports or create bridges, and no longer separates its \
-        bridges";
+        outside, but dockerd may fail to publish ports or to create bridges, and no longer \
+        separates its bridges";
     const ADVICE: &str =
         "Drain the node and restart dockerd; remove `flush ruleset` from /etc/nftables.conf";
 
