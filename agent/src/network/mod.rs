@@ -68,7 +68,9 @@ pub(crate) use resolver::RESOLV_CONF;
 pub use resolver::{Resolver, resolver};
 pub use standalone::attachments::{AttachmentApi, ManagersUnavailable};
 pub use standalone::container_recovery::StandaloneContainers;
-pub use standalone::container_setup::{ContainerDns, EngineNetwork, NetworkSetupError};
+pub use standalone::container_setup::{
+    ContainerDns, EngineNetwork, NetworkKinds, NetworkSetupError,
+};
 pub(crate) use tunnel_key::FILE as TUNNEL_KEY;
 pub(crate) use tunnel_process::TUNNEL;
 

@@ -5,6 +5,8 @@
 //! it first, and moves the requested addresses and aliases into a driver option, which the engine
 //! keeps across container restarts. Requests without a cluster network pass through unchanged.
 
+mod mixed;
+
 use super::{
     NetworkApi,
     backing::{BackingNetwork, cluster_name, is_hidden_network},
@@ -15,6 +17,7 @@ use crate::gateway::{
     backends::{engine::PassThrough as _, subpaths::require_subpath_support},
     http::{
         body,
+        lookup::read_lookup,
         reply::{Body, parse_success, relay},
         status::ApiError,
         target::{Target, query_pairs, with_parameter},
@@ -22,8 +25,8 @@ use crate::gateway::{
     task_containers::is_task,
 };
 use crate::network::{
-    AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkSetupError, Networks, OPTION_CONTAINER,
-    RESOLV_CONF,
+    AttachRequest, ContainerDns, LABEL_RESOLVER, NetworkKinds, NetworkSetupError, Networks,
+    OPTION_CONTAINER, RESOLV_CONF,
 };
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -100,10 +103,15 @@ impl NetworkApi {
         let mode = text(&config["HostConfig"]["NetworkMode"]);
         let (requested, _, network) =
             found.iter().find(|(_, name, _)| *name == mode).unwrap_or(&found[0]);
-        let is_internal =
-            found.len() == network_count && found.iter().all(|(.., network)| network.internal);
+        let kinds = if found.len() < network_count {
+            NetworkKinds::Mixed
+        } else if found.iter().all(|(.., network)| network.internal) {
+            NetworkKinds::InternalOverlays
+        } else {
+            NetworkKinds::Overlays
+        };
         let resolving = networks
-            .container_dns(network, &spec_of(&config), is_internal)
+            .container_dns(network, &spec_of(&config), kinds)
             .await
             .map_err(|error| failure(requested, &error))?;
 
@@ -137,6 +145,10 @@ impl NetworkApi {
             .fetch(Method::POST, &target.with_query(query), config.to_string().into())
             .await?;
         drop(reservations);
+
+        if kinds == NetworkKinds::Mixed && response.status.is_success() {
+            self.record_if_mixed(networks, &attachment.name).await?;
+        }
         Ok(relay(response))
     }
 
@@ -157,7 +169,11 @@ impl NetworkApi {
         let network =
             if is_valid { self.cluster_network(networks, requested).await? } else { None };
         let Some(network) = network else {
-            return Ok(relay(self.engine.fetch(Method::POST, target, bytes).await?));
+            let response = self.engine.fetch(Method::POST, target, bytes).await?;
+            if response.status.is_success() {
+                self.record_if_mixed(networks, &container).await?;
+            }
+            return Ok(relay(response));
         };
 
         let inspection = self.engine.inspect_container(&container).response().await?;
@@ -215,6 +231,10 @@ impl NetworkApi {
                 }
             }
         }
+
+        if response.status.is_success() {
+            self.record_if_mixed(networks, &container).await?;
+        }
         Ok(relay(response))
     }
 
@@ -230,7 +250,7 @@ impl NetworkApi {
         let config = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         let inspection =
             self.engine.inspect_container(&text(&config["Container"])).response().await?;
-        let inspected: Value = parse_success(&inspection).unwrap_or_default();
+        let inspected = read_lookup(&inspection).into_result()?.unwrap_or_default();
         let is_connected =
             |name: &str| inspected["NetworkSettings"]["Networks"].get(name).is_some();
 

@@ -2,6 +2,9 @@
 //! that joined their first cluster network after their creation, and those that have left the
 //! network of their server.
 //!
+//! A *mixed* container needs a redirect too. It also has a network of the engine, and the embedded
+//! resolver would answer `web` from that bridge before it asks the agent about the overlay.
+//!
 //! The redirects follow the driver's endpoints. dockerd 20.10 creates the namespace of a starting
 //! container after its last driver call, so the loop polls for that namespace while dockerd
 //! configures it.
@@ -67,10 +70,15 @@ impl DnsRedirects {
             self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().get(id).cloned();
         let Some(endpoint) = endpoint else { return };
         let Some(resolver) = resolver_of(&endpoint) else { return };
-        let Some(container) = endpoint.sandbox else { return };
+        let Some(container) = endpoint.sandbox.clone() else { return };
 
         // The rules of a previous agent would keep the container from the embedded resolver.
-        let inherited = if resolver == EMBEDDED_RESOLVER { Some(container) } else { None };
+        let is_mixed = is_mixed(
+            &endpoint,
+            self.state.lock().unwrap_or_else(PoisonError::into_inner).mixed_containers(),
+        );
+        let may_have_rules = resolver == EMBEDDED_RESOLVER || is_mixed;
+        let inherited = if may_have_rules { Some(container) } else { None };
         let has_all_namespaces = self.reconcile(inherited).await;
         if !has_all_namespaces {
             self.namespace_expected.notify_one();
@@ -100,7 +108,10 @@ impl DnsRedirects {
 
     /// Returns `false` if a namespace does not exist yet. The container `inherited` may have rules
     /// without being in `active`.
-    async fn reconcile(self: &Arc<Self>, inherited: Option<PathBuf>) -> bool {
+    pub(in crate::network) async fn reconcile(
+        self: &Arc<Self>,
+        inherited: Option<PathBuf>,
+    ) -> bool {
         let this = Arc::clone(self);
         let reconciled =
             tokio::task::spawn_blocking(move || this.ensure_redirects(inherited)).await;
@@ -118,10 +129,10 @@ impl DnsRedirects {
         let is_gateway = |network, address| {
             view.tables.get(&network).is_some_and(|table| gateways(table).contains(&address))
         };
-        let desired = plan_redirects(
-            self.state.lock().unwrap_or_else(PoisonError::into_inner).endpoints().values(),
-            is_gateway,
-        );
+        let desired = {
+            let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            plan_redirects(state.endpoints().values(), state.mixed_containers(), is_gateway)
+        };
 
         let warn = |container: &Path, error: Error| {
             tracing::warn!(
@@ -175,9 +186,16 @@ fn resolver_of(endpoint: &Endpoint) -> Option<IpAddr> {
     endpoint.attachment.as_ref()?.request.resolver
 }
 
+fn is_mixed(endpoint: &Endpoint, mixed_containers: &BTreeMap<String, String>) -> bool {
+    let attachment = endpoint.attachment.as_ref();
+    attachment
+        .is_some_and(|attachment| mixed_containers.contains_key(&attachment.request.container))
+}
+
 /// Returns the redirects by the path of the container's namespace.
 fn plan_redirects<'a>(
     endpoints: impl Iterator<Item = &'a Endpoint>,
+    mixed_containers: &BTreeMap<String, String>,
     is_gateway: impl Fn(NetworkId, IpAddr) -> bool,
 ) -> BTreeMap<PathBuf, Redirect> {
     let mut by_container = BTreeMap::<&PathBuf, Vec<&Endpoint>>::new();
@@ -193,10 +211,15 @@ fn plan_redirects<'a>(
             endpoints.iter().find_map(|endpoint| Some((resolver_of(endpoint)?, endpoint)));
         let Some((resolver, first)) = with_resolver else { continue };
 
-        // The queries already reach the agent's server.
-        if endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver)) {
-            continue;
-        }
+        let reaches_gateway =
+            endpoints.iter().any(|endpoint| is_gateway(endpoint.network, resolver));
+        let is_mixed = endpoints.iter().any(|endpoint| is_mixed(endpoint, mixed_containers));
+        let resolver = match (reaches_gateway, is_mixed) {
+            (false, _) => resolver,
+            (true, true) => EMBEDDED_RESOLVER,
+            // The embedded resolver passes each name of the cluster on to the agent's server.
+            (true, false) => continue,
+        };
 
         let redirect =
             Redirect { resolver, client: (first.network.to_string(), first.address.into()) };
@@ -212,7 +235,7 @@ mod tests {
     use swarm_types::TaskId;
 
     #[test]
-    fn only_a_container_that_reaches_no_gateway_gets_a_redirect() {
+    fn only_a_container_that_reaches_no_gateway_or_is_mixed_gets_a_redirect() {
         let network = |number: u8| NetworkId::from_random([number; 16]);
         let gateway = |number: u8| IpAddr::from([10, 0, number, 1]);
         let endpoint = |number: u8, resolver: Option<IpAddr>, is_joined: bool| Endpoint {
@@ -231,6 +254,10 @@ mod tests {
         };
         let first = Some(gateway(1));
         let embedded = Some(EMBEDDED_RESOLVER);
+        let mixed_containers = BTreeMap::from([("mixed".to_owned(), "id".to_owned())]);
+        let mut on_bridge = endpoint(2, Some(gateway(2)), true);
+        on_bridge.attachment.as_mut().unwrap().request.container = "mixed".to_owned();
+
         for (case, endpoints, expected) in [
             (
                 "created on its networks",
@@ -242,11 +269,12 @@ mod tests {
                 vec![endpoint(1, first, false), endpoint(2, first, true)],
                 first,
             ),
+            ("also on a bridge", vec![on_bridge], embedded),
             ("connected later", vec![endpoint(2, embedded, true)], embedded),
             ("disconnected again", vec![endpoint(2, embedded, false)], None),
             ("unknown server", vec![endpoint(2, None, true)], None),
         ] {
-            let planned = plan_redirects(endpoints.iter(), |id, address| {
+            let planned = plan_redirects(endpoints.iter(), &mixed_containers, |id, address| {
                 (1..=2).any(|n| (network(n), gateway(n)) == (id, address))
             });
             let expected = expected.map(|resolver| Redirect {

@@ -103,7 +103,7 @@ pub(in crate::network) struct Driver {
     state: Arc<Mutex<DriverState>>,
     requests: mpsc::Sender<Request>,
     attachments: Arc<Attachments>,
-    redirects: Arc<DnsRedirects>,
+    pub(in crate::network) redirects: Arc<DnsRedirects>,
     pub(in crate::network) starts: TaskStarts,
     /// The endpoints that existed at `Plugin.Activate`, which dockerd calls once per process.
     endpoints_at_activation: Arc<watch::Sender<BTreeSet<String>>>,

@@ -79,6 +79,10 @@ struct NetworksFile {
     /// them.
     #[serde(default)]
     removed: VecDeque<(String, NetworkId)>,
+    /// The standalone containers that also have a network of the engine, whose endpoints the driver
+    /// never sees. Maps [`AttachRequest::container`] to dockerd's id of the container.
+    #[serde(default)]
+    mixed_containers: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -183,6 +187,19 @@ impl DriverState {
                 .find(|(removed, _)| removed == id)
                 .map(|(_, network)| *network)
         })
+    }
+
+    pub(in crate::network) fn mixed_containers(&self) -> &BTreeMap<String, String> {
+        &self.durable.mixed_containers
+    }
+
+    /// The change is durable when this returns.
+    pub(in crate::network) fn change_mixed_containers(
+        &mut self,
+        change: impl FnOnce(&mut BTreeMap<String, String>),
+    ) -> io::Result<()> {
+        change(&mut self.durable.mixed_containers);
+        NETWORKS.save(&self.path, &self.durable)
     }
 
     pub(in crate::network) fn endpoints(&self) -> &BTreeMap<String, Endpoint> {

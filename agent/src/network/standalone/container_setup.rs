@@ -6,10 +6,11 @@ use super::{
     reservations::Reservation,
 };
 use crate::{
+    blocking::run_blocking,
     engine_error::ExecutorError,
     network::{NetworkConfig, Networks, RESOLV_CONF, resolver},
 };
-use std::{net::IpAddr, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, io, net::IpAddr, path::PathBuf, sync::Arc};
 use swarm_protocol::{FindNetworkResponse, NetworkView, NodeNetwork};
 use swarm_types::{ContainerSpec, NetworkId, TaskId};
 
@@ -45,6 +46,15 @@ pub struct ContainerDns {
     pub options: Vec<String>,
     /// A file to mount as `resolv.conf` in order to bypass the embedded resolver.
     pub file: Option<PathBuf>,
+}
+
+/// The kinds of networks with which a standalone container is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkKinds {
+    InternalOverlays,
+    Overlays,
+    /// An overlay, and a network of the engine that has names.
+    Mixed,
 }
 
 impl Networks {
@@ -152,19 +162,56 @@ impl Networks {
         })
     }
 
+    /// Returns dockerd's ids of the containers that [`Self::add_mixed_container`] has recorded.
+    pub(crate) fn mixed_containers(&self) -> BTreeSet<String> {
+        self.driver.state().mixed_containers().values().cloned().collect()
+    }
+
+    /// Gives the names of the overlays precedence in the container `id`, also in its later runs.
+    /// `keys` are the values of `AttachRequest::container` in its endpoints. Forgets the containers
+    /// with the ids in `removed`.
+    pub(crate) async fn add_mixed_container(
+        &self,
+        id: String,
+        keys: Vec<String>,
+        removed: BTreeSet<String>,
+    ) -> io::Result<()> {
+        let driver = self.driver.clone();
+        run_blocking(move || {
+            driver.state().change_mixed_containers(|containers| {
+                containers.retain(|_, known| !removed.contains(known));
+                containers.extend(keys.into_iter().map(|key| (key, id.clone())));
+            })
+        })
+        .await?;
+
+        self.driver.redirects.reconcile(None).await;
+        Ok(())
+    }
+
     /// Returns the DNS settings for a container on `network`, or `None` if the network has no IPv4
-    /// gateway. Fails if the container's `resolv.conf` cannot be written. `is_internal` says that
-    /// each network of the container is an internal overlay.
+    /// gateway. Fails if the container's `resolv.conf` cannot be written.
     #[expect(clippy::disallowed_methods, reason = "only root writes these directories")]
     pub async fn container_dns(
         &self,
         network: &NodeNetwork,
         spec: &ContainerSpec,
-        is_internal: bool,
+        kinds: NetworkKinds,
     ) -> Result<Option<ContainerDns>, NetworkSetupError> {
         let gateway = network.subnets.iter().map(|subnet| subnet.gateway).find(IpAddr::is_ipv4);
         let Some(gateway) = gateway else { return Ok(None) };
 
+        // Only the embedded resolver knows the names of a bridge, so no file may bypass it. The
+        // redirect of such a container answers the names that it would get wrong.
+        if kinds == NetworkKinds::Mixed {
+            let own = spec.dns_config.clone().unwrap_or_default();
+            let servers = vec![gateway.to_string()];
+            let dns =
+                ContainerDns { servers, search: own.search, options: own.options, file: None };
+            return Ok(Some(dns));
+        }
+
+        let is_internal = kinds == NetworkKinds::InternalOverlays;
         // A missing file only means that the host contributes no settings.
         let host_file = tokio::fs::read_to_string(RESOLV_CONF).await.unwrap_or_default();
         let resolver =
