@@ -17,7 +17,7 @@ use swarm_tests::{
     LONG_TIMEOUT, TIMEOUT, create_service, inspect_container,
     networks::{Endpoint, get_from, normalize_address, task_endpoints},
     remove_service,
-    services::update,
+    services::{create, update},
     text_at,
 };
 
@@ -30,6 +30,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("tasks of one network reach each other by address", tasks_reach_each_other),
     ("a VIP balances load, and backends see the client", a_vip_balances_load),
     ("names resolve to VIPs and tasks", names_resolve),
+    ("a hung task is out of service during its grace period", a_hung_task_is_out_of_service),
     (
         "members find each other before they are healthy, and keep their addresses",
         identity::members_keep_their_identity,
@@ -48,6 +49,7 @@ const CHECKS: &[Check<Cluster>] = &[
     ("forwarding is restored at once", faults::forwarding_is_restored),
     ("standalone containers attach", attachable::containers_attach),
     ("containers that connect later resolve names", attachable::later_connections_resolve_names),
+    ("a paused node attaches containers", attachable::a_paused_node_attaches_containers),
     ("invalid attachments are rejected", attachable::invalid_attachments_are_rejected),
     ("no container address leaks", attachable::no_address_leaks),
     ("traffic flows while agents are down", traffic_survives_agent_restarts),
@@ -167,6 +169,36 @@ fn names_resolve(cluster: &Cluster) -> Result<()> {
         ensure!(tasks.contains(&endpoint.addresses[0].to_string()), "{tasks}");
     }
     Ok(())
+}
+
+fn a_hung_task_is_out_of_service(cluster: &Cluster) -> Result<()> {
+    // As process 1, `sleep` ignores the stop signal.
+    let line = format!(
+        "--name hung --network front --stop-grace-period 1h --restart-condition none
+         --health-cmd 'test ! -e /sick' --health-interval 300ms --health-retries 1
+         --entrypoint sleep {WEB_1} 3600"
+    );
+    create(cluster, &line)?;
+    cluster.wait_running("hung", 1, LONG_TIMEOUT)?;
+    let hung = one_endpoint(cluster, "hung")?;
+    let client = one_endpoint(cluster, "both")?;
+    let wait_for_listing = |is_listed: bool| {
+        cluster.until("the answer for tasks.hung", TIMEOUT, || {
+            let look_up = ["exec", &client.container, "nslookup", "tasks.hung"];
+            let answer = cluster.host(client.host).docker(&look_up)?.stdout;
+            let address = hung.addresses[0].to_string();
+            ensure!(answer.split_whitespace().any(|word| word == address) == is_listed, "{answer}");
+            Ok(())
+        })
+    };
+    wait_for_listing(true)?;
+
+    cluster.host(hung.host).docker(&["exec", &hung.container, "touch", "/sick"])?.ok()?;
+    wait_for_listing(false)?;
+
+    // The command fails unless the container still runs.
+    cluster.host(hung.host).docker(&["kill", &hung.container])?.ok()?;
+    remove_service(cluster, 1, "hung")
 }
 
 fn two_networks(cluster: &Cluster) -> Result<()> {

@@ -95,6 +95,7 @@ pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
         expect_names(container, &["on-manager", "served"])?;
     }
     expect_names("local", &["beside"])?;
+    overlays_precede_bridges(cluster, &manager)?;
     cluster.until("the host name resolves on another node", TIMEOUT, || {
         look_up_address(cluster, &manager, "drei")
     })?;
@@ -111,6 +112,35 @@ pub(super) fn later_connections_resolve_names(cluster: &Cluster) -> Result<()> {
     expect_names("local", &["beside"])?;
     docker("rm --force local default moved")?;
     docker("network rm side").map(drop)
+}
+
+/// A container on the bridge `side` takes the name of the container `on_overlay`.
+fn overlays_precede_bridges(cluster: &Cluster, on_overlay: &Endpoint) -> Result<()> {
+    let docker = |line: &str| cluster.docker(3, &line.split(' ').collect::<Vec<_>>())?.ok();
+    let expect_names = || {
+        let mixed = container_endpoint(cluster, 3, "mixed")?;
+        let found = look_up_address(cluster, &mixed, "uno")?;
+        ensure!(on_overlay.addresses == [found], "uno leads to {found}");
+        look_up_address(cluster, &mixed, "twin").map(drop)
+    };
+    run(cluster, 3, "twin", &["--network", "side", "--network-alias", "uno"])?;
+    run(cluster, 3, "mixed", &["--network", "open"])?;
+
+    docker("network connect side mixed")?;
+    expect_names()?;
+
+    docker("restart --time 0 mixed")?;
+    cluster.until("the overlay comes first after a restart", TIMEOUT, expect_names)?;
+    docker("rm --force twin mixed").map(drop)
+}
+
+/// Docker's swarm refuses the container.
+pub(super) fn a_paused_node_attaches_containers(cluster: &Cluster) -> Result<()> {
+    cluster.docker(1, &["node", "update", "--availability", "pause", "h3"])?.ok()?;
+
+    cluster.docker(3, &["run", "--rm", "--network", "open", BUSYBOX, "true"])?.ok()?;
+
+    cluster.docker(1, &["node", "update", "--availability", "active", "h3"])?.ok().map(drop)
 }
 
 pub(super) fn invalid_attachments_are_rejected(cluster: &Cluster) -> Result<()> {
