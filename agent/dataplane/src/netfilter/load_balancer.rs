@@ -73,7 +73,7 @@ impl LoadBalancer {
     ///
     /// A packet that is in the chain during its replacement still runs the old rules, but finds
     /// their map empty. Untranslated, it would be refused; see
-    /// findings/nft-replaced-rule-loses-its-map.sh.
+    /// tests/upstream/nft-replaced-rule-loses-its-map.sh.
     fn rules(&self) -> impl Iterator<Item = String> {
         let choice: Vec<_> = self
             .backends
@@ -525,7 +525,7 @@ pub(crate) fn mesh_table(
     out.extend(open.not_on_loopback.iter().map(exempt));
     out.extend([mesh_marks::first_packet_rule(), lookup.into()]);
     // The name `out` is a keyword in nft 0.9.8, which Debian 11 has; see
-    // findings/nft-chain-named-out.sh.
+    // tests/upstream/nft-chain-named-out.sh.
     block(&mut base, "chain output", &out);
 
     refuse_untranslated(&mut base, open.not_on_loopback.iter().map(exempt));

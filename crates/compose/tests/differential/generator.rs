@@ -1,8 +1,8 @@
 //! Generates projects. Few names and values make the files collide often.
 //!
-//! The projects avoid four faults of Compose, which `findings/compose-*.sh` show: `!reset` beside a
-//! merge key, one name in two files of an `extends` chain, an item that returns to an earlier
-//! value, and a value that starts with a line feed and a space.
+//! The projects avoid four faults of Compose, which `tests/upstream/compose-*.sh` show: `!reset`
+//! beside a merge key, one name in two files of an `extends` chain, an item that returns to an
+//! earlier value, and a value that starts with a line feed and a space.
 
 use crate::case::Case;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};

@@ -12,7 +12,7 @@ done
 wait
 echo "host-gateway: $(awk '$2 == "outer" { print $1 }' /etc/hosts)"
 
-# The soft limit of this shell is not reliable; see findings/runc-exec-open-files.sh.
+# The soft limit of this shell is not reliable; see tests/upstream/runc-exec-open-files.sh.
 echo "open files: $(awk '/^Max open files/ { print $4, $5 }' /proc/1/limits)"
 echo "shared memory: $(df /dev/shm | awk 'END { print $2 }')"
 echo "own cgroup namespace: $(succeeds grep -qE '^(0:|[0-9]+:memory):/$' /proc/self/cgroup)"

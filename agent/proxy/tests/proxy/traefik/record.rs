@@ -35,7 +35,7 @@ pub(super) async fn start_traefik(specs: Vec<ServiceSpec>) -> (Child, ProxyPorts
     .await;
     let [(_http_socket, http), (_https_socket, https)] = [(); 2].map(|()| reserve_port());
     let traefik = Command::new("traefik")
-        // The variable overrides the endpoint: findings/traefik-docker-host.sh.
+        // The variable overrides the endpoint: tests/upstream/traefik-docker-host.sh.
         .env_remove("DOCKER_HOST")
         .args(["--global.checknewversion=false", "--log.level=FATAL"])
         .arg(format!("--providers.swarm.endpoint=tcp://127.0.0.1:{api_port}"))
