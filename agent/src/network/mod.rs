@@ -20,6 +20,8 @@
 //!   can share a host.
 //! - The kernel state and the userspace tunnel outlive the agent, so traffic continues while the
 //!   agent is down.
+//! - A replaced task on a dead host holds no overlay connection, and no address that others need,
+//!   so that host blocks neither a lock nor a failover (`network/resets.rs`).
 //! - The network driver never calls dockerd, because dockerd waits for the driver and the two would
 //!   deadlock.
 //! - Beside Docker's swarm that copy has a longer name, because Docker's workers create their own

@@ -4,6 +4,8 @@
 //! actions that the pure function `step` returns. The `watcher` follows the engine. Invariants:
 //! - A task has one container. Only `worker/restart.rs` starts it again, and never after the task
 //!   has ended. A restarted agent adopts running containers, even after a crash.
+//! - The agent reports an exit before it ends the task, so it can heal the crash if no manager
+//!   confirms the report (`worker/restart.rs`).
 //! - The container of an ended task is stopped (`must_stay_stopped` in `worker/step.rs`).
 //! - Observed states only go forward, even if the agent lost its records.
 //! - The container of an unknown task is removed only after this process has received a full

@@ -18,7 +18,7 @@
 //!   at any point, and takes no lock.
 //! - Only the epoch that owns the target saves or deletes a backup (`repository/epochs.rs`).
 //! - A pack is deleted a day after backups stopped using it, and only if no snapshot needs it then
-//!   (`server/prune.rs`).
+//!   (`server/prune.rs`). So the cleanup of a deposed leader is harmless without a lock.
 //! - The server compares each pack with the limit of its stack before it stores the pack
 //!   (`server/append.rs`).
 //! - Each blob that is read is compared with its ID (`repository/pack.rs`).

@@ -17,9 +17,10 @@
 //!   synced (`node/staging.rs`).
 //! - A move deletes only files that are unchanged since an earlier move copied them
 //!   (`node/receipt.rs`).
-//! - Outside of a node, a file has the ids that its container sees (`tree/ids.rs`).
+//! - Outside of a node, a file has the ids that its container sees, so the nodes may differ in
+//!   `userns-remap` (`tree/ids.rs`).
 //! - A pass skips a file only if it had no writer and an old change time when it was read, because
-//!   times do not reveal every write.
+//!   times do not reveal every write (`copy/stamp.rs`).
 //! - A container is in the journal (`node/backups/freeze_journal.rs`) before a backup pauses it, so
 //!   the freeze ends after any crash. The agent ignores the health checks that overlap it
 //!   (`agent/src/executor/docker/frozen_health.rs`).

@@ -11,10 +11,14 @@
 //!
 //! Invariants:
 //! - A session acts only for the node in its certificate.
-//! - One host has the identity of a node. The leader refuses its copies (`leader/host_choice.rs`).
+//! - One host has the identity of a node (`leader/host_choice.rs`). The leader refuses another host
+//!   only if the node's session or its data path still responds, so a move needs no operator. The
+//!   refused host remembers that. A copy gets the node if both are silent. An encrypted reply
+//!   counts only from the old address, because WireGuard follows a host that moves.
 //! - No content of the state ends a session, because the node would be down and its tasks would
 //!   start elsewhere.
-//! - Heartbeats and sessions are not replicated. Only the resulting node states enter the log.
+//! - Heartbeats and sessions are not replicated, so an idle cluster commits nothing. Only the
+//!   resulting node states enter the log.
 //! - A manager that has applied less than the agent knows catches up before it sends an assignment.
 //! - A manager whose history lacks what a node has seen does not register that node.
 //! - A new leader gives every node time to reconnect before it marks the node as down.

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - A credential only names a user. The state decides the rights on each request.
 //! - A credential has only the rights that its user and all its issuers have now.
+//! - An expiry, unlike a revocation, fails no deployment that has begun (`expiry.rs`).
 //! - A limit counts a [`ClientGroup`], so further users, tasks and stacks give a client no further
 //!   share.
 //! - An object of another stack is absent from a [`View`], so no list, lookup or error reveals it.

@@ -15,7 +15,15 @@
 //!   observed every event.
 //! - Planning is idempotent. A batch that failed is planned again. After it applies, the plan is
 //!   empty until the state changes or a timer expires.
-//! - No task stops unless a client has asked for that, or its slot gains by it.
+//! - No task stops unless a client has asked for that, or its slot gains by it, because a container
+//!   holds caches and files. `orchestrator/replacement/stop.rs` decides for all causes.
+//! - A planned stop takes no healthy member that its service needs, and the primary last.
+//!   `orchestrator/quorum/roster.rs` judges both the stops of a pass and, beforehand, each write of
+//!   a client. An override is a mark on the tasks of one operation, so it ends with them.
+//! - A write that changes no task neither restarts an update nor changes its rollback, because a
+//!   repeated command would take one more replica each time (`unfinished_updates.rs`).
+//! - The quota, secrets, configs and networks that an automatic rollback needs stay until its
+//!   update has ended, for services and stacks (`pending_rollbacks.rs`).
 //! - The planner never overcommits a node and never assigns a host port twice.
 //! - All causes together stop no more slots than the parallelism allows, so the service keeps its
 //!   capacity. With parallelism 1, a drain waits while an update has one slot down.

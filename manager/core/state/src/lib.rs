@@ -25,6 +25,20 @@
 //!
 //! The crate has no clock, randomness or I/O.
 //!
+//! # Whether a task runs
+//!
+//! The stored state of a task does not tell, so readers ask its methods.
+//!
+//! - A restarting task does not run, although its stored state stays (`Task::is_running`). A crash
+//!   that is healed in place counts like a failed task (the planner's `predicates::last_end`).
+//! - An unhealthy task that is kept has a container, but is not available. So backups cover it, and
+//!   updates wait for it (`objects/task_health.rs`).
+//! - A task of a restored state counts once its node has reported it, but keeps its connections.
+//!   Readers that show, count or await tasks ask `Task::observed_state`.
+//! - The task of a node that is down is *absent* until a successor has another node. It counts as
+//!   stopped, but its stored desired state stays, so it can return. `is_desired` and
+//!   `is_stop_final` tell the two apart.
+//!
 //! # Where to look
 //!
 //! - `objects/` has the stored objects, and `apply.rs` applies a batch.

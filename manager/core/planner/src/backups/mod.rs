@@ -14,6 +14,8 @@
 //! the swarms that share a target, and `deletions` records whether that target frees space.
 //!
 //! Invariants:
+//! - A backup is complete only if each need of a task is saved, excluded, or on every host.
+//!   `needs.rs` judges all mounts and images, and an unknown kind counts as missing.
 //! - A run saves the state last, so that state names the snapshots of the run. A run that drags on
 //!   also saves it meanwhile.
 //! - A step delays the steps of another stack for one turn, and the backup of the state for no

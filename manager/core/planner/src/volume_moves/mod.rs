@@ -12,7 +12,11 @@
 //! Invariants:
 //! - A restore deletes nothing. The batch that completes it turns the former copy into a kept one.
 //! - The volumes that a task writes together return together, or not at all.
-//! - So do the members of a service, unless the operator names one shard.
+//! - So do the members of a service, unless the operator names one shard, because a member with
+//!   newer files would overwrite the others. Code that handles a move reads `VolumeMove::parts`,
+//!   and `volumes/members.rs` decides which copies share a backup.
+//! - A restore replaces a lost node in the ties that we wrote, also in earlier revisions, so no
+//!   rollback returns to that node (`tie_move.rs`).
 //! - The leader restores only data that a restored cluster lacks, and replaces no files with it.
 
 mod fixed_hosts;

@@ -19,6 +19,11 @@
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
 //!   batch says so.
+//! - The anonymous volume of a slot is a mount in its record, and not in a spec, so learning of it
+//!   replaces no container. Readers of a slot's mounts ask `task_mounts`.
+//! - A replaced copy knows whether it is older or newer than its successor. A newer one is a
+//!   problem, and is protected until the operator settles it. Code that replaces a copy calls
+//!   `record_replacement` in `replaced_copies.rs`.
 //! - A sticky slot never chooses one of several copies while another would stay unused.
 //! - Between the stop on the source and the switch, no task may start on either node.
 
