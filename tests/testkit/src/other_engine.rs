@@ -15,7 +15,7 @@ const FIREWALL_VARIABLE: &str = "SWARM_TEST_FIREWALL";
 /// The engine that the environment names, with its settings.
 #[derive(Debug)]
 pub(crate) struct OtherEngine {
-    /// Has `dockerd`. Programs that it lacks, such as `runc`, are the machine's.
+    /// Has `dockerd`. The programs that it lacks are the machine's.
     pub(crate) dir: PathBuf,
     image_store: ImageStore,
     pub(crate) firewall: Firewall,

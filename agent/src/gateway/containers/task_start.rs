@@ -3,7 +3,7 @@
 use super::ContainerApi;
 use crate::gateway::backends::engine::PassThrough as _;
 use crate::gateway::http::{lookup::read_lookup, reply::Body, status::ApiError, target::Target};
-use crate::{chain, task_labels::LABEL_TASK_ID};
+use crate::{chain, selinux::ContainerLabels, task_labels::LABEL_TASK_ID};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use swarm_types::TaskId;
@@ -27,7 +27,7 @@ impl ContainerApi {
             .and_then(|id| TaskId::parse(id).ok());
         let Some(task) = task else { return self.engine.forward(request, target).await };
 
-        let labels = crate::selinux::ContainerLabels::new(
+        let labels = ContainerLabels::new(
             inspected["MountLabel"].as_str(),
             inspected["ProcessLabel"].as_str(),
         );

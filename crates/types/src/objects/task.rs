@@ -350,7 +350,8 @@ impl TaskStatus {
         self.unhealed_crash().map_or(self.state, |crash| crash.state) == TaskState::Complete
     }
 
-    /// Whether the process of the container is gone, although the task has not ended.
+    /// Whether the process of the container is gone or its agent stops it, although the task has
+    /// not ended.
     #[must_use]
     pub fn has_exited(&self) -> bool {
         !self.state.is_terminal()
@@ -395,8 +396,8 @@ pub struct ContainerStatus {
     /// this field.
     #[serde(rename = "SlotVolumes", skip_serializing_if = "Vec::is_empty")]
     pub slot_volume_targets: Vec<String>,
-    /// Whether the process is gone, and the agent has neither ended the task nor restarted its
-    /// container yet. The API omits this field.
+    /// Whether the process is gone or the agent stops it by itself, and the agent has neither ended
+    /// the task nor restarted its container yet. The API omits this field.
     #[serde(rename = "Exited", skip_serializing_if = "is_default")]
     pub has_exited: bool,
 }
