@@ -1,15 +1,13 @@
 //! Decides whether the image of a node may replace what services run, while their registry gives no
-//! verdict.
+//! verdict. Does no I/O.
 //!
 //! For example, `db` runs the registry's `postgres:17`, and a manager has an older image under that
 //! tag. The registry responds with 429. To the agent that looks like a cluster without a registry,
 //! whose operator has loaded the image. The difference is in what `db` runs: a build makes way for
 //! another build, and a registry's image only for a later act of the operator.
 
-use super::{ImageError, Images};
-use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
-use swarm_protocol::images::{FindImageResponse, ImageCopy, ImageName};
+use swarm_protocol::images::{FindImageResponse, ImageName};
 use swarm_types::Timestamp;
 
 /// What the services with one tag run.
@@ -23,7 +21,7 @@ pub(crate) struct DeployedImages {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Replacement<'a> {
+pub(super) enum Replacement<'a> {
     Allowed,
     Refused,
     /// Allowed if the nodes have each of these as a build.
@@ -45,7 +43,11 @@ impl DeployedImages {
 
     /// `named_at` is the time at which the operator built or tagged the `candidate`. It is `None`
     /// for an image that may be pulled.
-    fn judge(&self, candidate: &ImageName, named_at: Option<Timestamp>) -> Replacement<'_> {
+    pub(super) fn judge(
+        &self,
+        candidate: &ImageName,
+        named_at: Option<Timestamp>,
+    ) -> Replacement<'_> {
         // Nothing tells where the tasks of a tag without a digest have their image from.
         let has_only_unpinned = self.has_unpinned && self.pinned.is_empty();
         if has_only_unpinned && named_at.is_none() {
@@ -66,33 +68,6 @@ impl DeployedImages {
             Replacement::Refused
         } else {
             Replacement::OfBuilds(contested)
-        }
-    }
-}
-
-impl Images {
-    /// `copy` has the name `tag` on its node, and `candidate` is its pinned name.
-    pub(crate) async fn may_replace(
-        &self,
-        deployed: &DeployedImages,
-        tag: &ImageName,
-        copy: &ImageCopy,
-        candidate: &ImageName,
-    ) -> Result<bool, ImageError> {
-        let named_at = match &copy.manifest_digest {
-            None => Some(copy.tagged_at.max(copy.created_at)),
-            // The containerd store has that digest as the id, also of a build. A pull is no `tag`
-            // event.
-            Some(id) => self.tag_times.get(tag, id),
-        };
-
-        match deployed.judge(candidate, named_at) {
-            Replacement::Allowed => Ok(true),
-            Replacement::Refused => Ok(false),
-            Replacement::OfBuilds(replaced) => {
-                let searches = replaced.into_iter().map(|pinned| self.locate_build(pinned));
-                Ok(try_join_all(searches).await?.iter().all(Option::is_some))
-            }
         }
     }
 }

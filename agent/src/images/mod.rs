@@ -43,12 +43,13 @@ pub(crate) use managers::ImageRpc;
 
 use crate::chain;
 use config::ImageConfig;
-use futures_util::future::join_all;
+use deployed::Replacement;
+use futures_util::future::{join_all, try_join_all};
 use resolution::{Choice, Purpose, choose_image, required_search};
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 use swarm_engine::Engine;
 use swarm_protocol::images::{
-    FindImageRequest, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
+    FindImageRequest, ImageCopy, ImageName, ImagePart, ImageQuery, ImageSource, SearchKind,
 };
 use tokio::sync::watch;
 
@@ -139,6 +140,32 @@ impl Images {
                 join_all(search.deployed.iter().map(|pinned| self.locate_build(pinned))).await;
             deployed =
                 Some(builds.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?);
+        }
+    }
+
+    /// Whether the image of a node may replace what the services run, without a registry.
+    /// `copy` has the name `tag` on its node, and `candidate` is its pinned name.
+    pub(crate) async fn may_replace(
+        &self,
+        deployed: &DeployedImages,
+        tag: &ImageName,
+        copy: &ImageCopy,
+        candidate: &ImageName,
+    ) -> Result<bool, ImageError> {
+        let named_at = match &copy.manifest_digest {
+            None => Some(copy.tagged_at.max(copy.created_at)),
+            // The containerd store has that digest as the id, also of a build. A pull is no `tag`
+            // event.
+            Some(id) => self.tag_times.get(tag, id),
+        };
+
+        match deployed.judge(candidate, named_at) {
+            Replacement::Allowed => Ok(true),
+            Replacement::Refused => Ok(false),
+            Replacement::OfBuilds(replaced) => {
+                let searches = replaced.into_iter().map(|pinned| self.locate_build(pinned));
+                Ok(try_join_all(searches).await?.iter().all(Option::is_some))
+            }
         }
     }
 
