@@ -51,7 +51,7 @@ pub(crate) fn run_job(
         Operation::RemoveIfEmpty => open()?.remove_if_empty()?,
         Operation::Verify(part) => verify_repository(&open()?, part, report)?,
         Operation::InspectDeletions => {
-            outcome.keeps_deleted_data = OpenRepository::keeps_deleted_data(&location)?
+            outcome.lifecycle_fault = OpenRepository::find_lifecycle_fault(&location)?
         }
     }
 

@@ -75,7 +75,7 @@ pub enum Operation {
     /// Checks that each snapshot is complete, and reads the data back. `(n, parts)` reads only part
     /// `n % parts` of the data.
     Verify(Option<(u32, u32)>),
-    /// Reports whether deleted data takes space for ever. Fails if the target does not reveal that.
+    /// Reports what the target itself keeps or deletes. Fails if the target does not reveal that.
     /// Needs no repository.
     InspectDeletions,
 }
@@ -211,7 +211,16 @@ pub struct Report {
     pub survey: TargetSurvey,
     /// The result of [`Operation::InspectDeletions`].
     #[serde(default)]
-    pub keeps_deleted_data: bool,
+    pub lifecycle_fault: Option<LifecycleFault>,
+}
+
+/// What the settings of a bucket do against the backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LifecycleFault {
+    /// A deleted object takes space for ever.
+    KeepsVersions,
+    /// A rule deletes objects by their age, although the newest backup still needs old ones.
+    ExpiresObjects,
 }
 
 impl Report {

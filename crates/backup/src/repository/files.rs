@@ -14,7 +14,7 @@ use std::{
     ops::Range,
     time::Instant,
 };
-use swarm_backup_job::{Repository, STATE_REPOSITORY};
+use swarm_backup_job::{LifecycleFault, Repository, STATE_REPOSITORY};
 use swarm_types::backups::BackupLocation;
 
 /// An irreducible polynomial of degree 53, which finds the boundaries of the chunks in a stream.
@@ -93,8 +93,8 @@ impl OpenRepository {
         Ok(snapshots.keys().map(|id| id.to_hex().to_string()).collect())
     }
 
-    pub(crate) fn keeps_deleted_data(location: &Repository) -> Result<bool> {
-        Self::connect(location)?.store.keeps_deleted_data()
+    pub(crate) fn find_lifecycle_fault(location: &Repository) -> Result<Option<LifecycleFault>> {
+        Self::connect(location)?.store.find_lifecycle_fault()
     }
 
     /// Fails for an empty mount point, which would look like a missing repository.

@@ -23,6 +23,7 @@ use std::{
     ops::Range,
     time::Duration,
 };
+use swarm_backup_job::LifecycleFault;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::backups::BackupTarget;
 use tokio::runtime::{Builder, Runtime};
@@ -224,10 +225,10 @@ impl Store for Bucket {
         })
     }
 
-    fn keeps_deleted_data(&self) -> Result<bool> {
+    fn find_lifecycle_fault(&self) -> Result<Option<LifecycleFault>> {
         let versioning = self.runtime.block_on(self.settings.read_versioning(&self.client));
-        let read_lifecycle = || self.runtime.block_on(self.settings.read_lifecycle(&self.client));
-        versions::keeps_deleted_data(&self.prefix, versioning, read_lifecycle)
+        let lifecycle = self.runtime.block_on(self.settings.read_lifecycle(&self.client));
+        versions::find_fault(&self.prefix, versioning, lifecycle)
     }
 }
 

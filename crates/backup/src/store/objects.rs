@@ -3,7 +3,7 @@
 use crate::error::Result;
 use bytes::Bytes;
 use std::{io, ops::Range};
-use swarm_backup_job::STATE_REPOSITORY;
+use swarm_backup_job::{LifecycleFault, STATE_REPOSITORY};
 
 /// Each object lies below one of these. The policy or a rule of a bucket may cover only some.
 pub(super) const TOP_FOLDERS: [&str; 4] = [STATE_REPOSITORY, "images", "volumes", "binds"];
@@ -43,9 +43,9 @@ pub(crate) trait Store {
         Ok(())
     }
 
-    /// Whether a removed object takes space for ever. Fails if the target does not reveal that.
-    fn keeps_deleted_data(&self) -> Result<bool> {
-        Ok(false)
+    /// Fails if the target does not reveal whether a removed object takes space for ever.
+    fn find_lifecycle_fault(&self) -> Result<Option<LifecycleFault>> {
+        Ok(None)
     }
 
     /// Removes what interrupted writes have left below `folder`.

@@ -1,4 +1,5 @@
-//! Decides from the settings of a bucket whether a deletion frees space.
+//! Decides from the settings of a bucket whether a deletion frees space, and whether the bucket
+//! deletes what the backups still need.
 //!
 //! For example, each bucket of Backblaze B2 has versions. A deletion only hides a pack there, until
 //! a lifecycle rule removes the hidden version.
@@ -9,6 +10,7 @@
 use super::objects::TOP_FOLDERS;
 use crate::error::Result;
 use serde::Deserialize;
+use swarm_backup_job::LifecycleFault;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -33,6 +35,8 @@ struct Rule {
     #[serde(default)]
     filter: Filter,
     #[serde(default)]
+    expiration: Expiration,
+    #[serde(default)]
     noncurrent_version_expiration: NoncurrentExpiration,
 }
 
@@ -54,6 +58,14 @@ struct Tag {
     key: String,
 }
 
+/// With neither field, it only removes delete markers.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Expiration {
+    days: String,
+    date: String,
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct NoncurrentExpiration {
@@ -63,19 +75,29 @@ struct NoncurrentExpiration {
 
 /// Either setting alone can prove that deletions free space. Otherwise a failed look-up fails the
 /// decision.
-pub(super) fn keeps_deleted_data(
+pub(super) fn find_fault(
     prefix: &str,
     versioning: Result<Versioning>,
-    read_lifecycle: impl FnOnce() -> Result<Lifecycle>,
-) -> Result<bool> {
-    if versioning.as_ref().is_ok_and(|versioning| !versioning.has_versions()) {
-        return Ok(false);
-    }
-    if read_lifecycle()?.frees_target(prefix) {
-        return Ok(false);
+    lifecycle: Result<Lifecycle>,
+) -> Result<Option<LifecycleFault>> {
+    if lifecycle.as_ref().is_ok_and(|lifecycle| lifecycle.expires_objects(prefix)) {
+        return Ok(Some(LifecycleFault::ExpiresObjects));
     }
 
-    Ok(versioning?.has_versions())
+    if versioning.as_ref().is_ok_and(|versioning| !versioning.has_versions()) {
+        return Ok(None);
+    }
+    if lifecycle?.frees_target(prefix) {
+        return Ok(None);
+    }
+
+    // The bucket has versions, unless that look-up has failed.
+    versioning.map(|_| Some(LifecycleFault::KeepsVersions))
+}
+
+/// Returns the keys of the top folders, each with its final slash.
+fn list_folders(prefix: &str) -> [String; TOP_FOLDERS.len()] {
+    TOP_FOLDERS.map(|name| format!("{prefix}/{name}/").trim_start_matches('/').to_owned())
 }
 
 impl Versioning {
@@ -87,10 +109,13 @@ impl Versioning {
 
 impl Lifecycle {
     fn frees_target(&self, prefix: &str) -> bool {
-        TOP_FOLDERS.iter().all(|name| {
-            let folder = format!("{prefix}/{name}/");
-            self.rules.iter().any(|rule| rule.frees_folder(folder.trim_start_matches('/')))
-        })
+        let is_freed = |folder: &String| self.rules.iter().any(|rule| rule.frees_folder(folder));
+        list_folders(prefix).iter().all(is_freed)
+    }
+
+    fn expires_objects(&self, prefix: &str) -> bool {
+        let is_hit = |folder: &String| self.rules.iter().any(|rule| rule.expires_in(folder));
+        list_folders(prefix).iter().any(is_hit)
     }
 }
 
@@ -104,20 +129,42 @@ impl Rule {
 
         self.status == "Enabled" && removes_all_versions && covers_folder
     }
+
+    fn expires_in(&self, folder: &str) -> bool {
+        let has_deadline = is_set(&self.expiration.days) || !self.expiration.date.is_empty();
+        let reaches_folder = overlaps(folder, &self.prefix) && self.filter.reaches_folder(folder);
+
+        self.status == "Enabled" && has_deadline && reaches_folder
+    }
 }
 
 impl Filter {
     fn covers_folder(&self, folder: &str) -> bool {
-        let needs_tag = self.tags.iter().any(|tag| !tag.key.is_empty());
         let limits_size =
             is_set(&self.object_size_greater_than) || is_set(&self.object_size_less_than);
-        if needs_tag || limits_size {
+        if self.needs_tag() || limits_size {
             return false;
         }
 
         folder.starts_with(&self.prefix)
             && self.and.as_ref().is_none_or(|inner| inner.covers_folder(folder))
     }
+
+    /// Whether the filter may select some object of the folder.
+    fn reaches_folder(&self, folder: &str) -> bool {
+        !self.needs_tag()
+            && overlaps(folder, &self.prefix)
+            && self.and.as_ref().is_none_or(|inner| inner.reaches_folder(folder))
+    }
+
+    /// No object of a backup has a tag.
+    fn needs_tag(&self) -> bool {
+        self.tags.iter().any(|tag| !tag.key.is_empty())
+    }
+}
+
+fn overlaps(folder: &str, prefix: &str) -> bool {
+    folder.starts_with(prefix) || prefix.starts_with(folder)
 }
 
 fn is_set(number: &str) -> bool {

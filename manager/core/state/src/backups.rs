@@ -47,6 +47,8 @@ pub enum DeletionEffect {
     FreesSpace,
     /// The bucket has versions, and no rule removes them.
     KeepsVersions,
+    /// A lifecycle rule also deletes data that no prune has released.
+    ExpiresBackups,
     /// The target has not revealed its settings.
     Unknown,
 }

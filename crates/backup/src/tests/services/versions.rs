@@ -1,10 +1,14 @@
-//! Tests which buckets count as keeping deleted data.
+//! Tests which buckets count as keeping deleted data, or as deleting live data.
 
 use super::*;
+use swarm_backup_job::LifecycleFault;
 
-const KEEPS: Option<bool> = Some(true);
-const FREES: Option<bool> = Some(false);
-const UNKNOWN: Option<bool> = None;
+type Verdict = Option<Option<LifecycleFault>>;
+
+const KEEPS: Verdict = Some(Some(LifecycleFault::KeepsVersions));
+const EXPIRES: Verdict = Some(Some(LifecycleFault::ExpiresObjects));
+const FREES: Verdict = Some(None);
+const UNKNOWN: Verdict = None;
 const EXPIRY: &str = "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>\
     </NoncurrentVersionExpiration>";
 
@@ -33,9 +37,9 @@ fn inspect(
     script: &Script,
     versioning: Response,
     lifecycle: Response,
-) -> Option<bool> {
+) -> Verdict {
     *script.lock() = vec![("?versioning", versioning), ("?lifecycle", lifecycle)];
-    fixture.run(Operation::InspectDeletions).ok().map(|report| report.keeps_deleted_data)
+    fixture.run(Operation::InspectDeletions).ok().map(|report| report.lifecycle_fault)
 }
 
 #[test]
@@ -115,6 +119,37 @@ fn only_a_rule_that_removes_each_deleted_object_counts() {
             let outcome = inspect(fixture, script, versioning("Enabled"), lifecycle(&rules));
 
             assert_eq!(outcome, expected, "{rules}");
+        }
+    });
+}
+
+#[test]
+fn a_rule_that_expires_objects_of_the_backups_is_a_fault_with_and_without_versions() {
+    let by_age = "<Expiration><Days>90</Days></Expiration>";
+    let by_date = "<Expiration><Date>2030-01-01T00:00:00Z</Date></Expiration>";
+    let with_filter = |filter: &str| rule(&format!("<Filter>{filter}</Filter>"), by_age);
+    let cases = [
+        (with_filter(""), EXPIRES),
+        (rule("<Prefix>prod/</Prefix>", by_date), EXPIRES),
+        (with_filter("<Prefix>prod/volumes/db</Prefix>"), EXPIRES),
+        (with_filter("<And><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></And>"), EXPIRES),
+        (with_filter("<Prefix>logs/</Prefix>"), FREES),
+        (with_filter("<Prefix>prod/notes/</Prefix>"), FREES),
+        (with_filter("<Tag><Key>a</Key><Value>b</Value></Tag>"), FREES),
+        (with_filter("").replace("Enabled", "Disabled"), FREES),
+    ];
+
+    with_script(None, |fixture, script| {
+        fixture.location.target.url = "s3://bucket/prod".to_owned();
+
+        for (rules, expected) in cases {
+            for status in ["", "Enabled"] {
+                let all_rules = lifecycle(&(rule_for("prod/") + &rules));
+
+                let outcome = inspect(fixture, script, versioning(status), all_rules);
+
+                assert_eq!(outcome, expected, "{status} {rules}");
+            }
         }
     });
 }

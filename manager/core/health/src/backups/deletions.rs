@@ -1,4 +1,4 @@
-//! Tells the operator that the bucket keeps what the backups delete.
+//! Tells the operator that the bucket keeps what the backups delete, or deletes what they need.
 
 use super::faults::takes_backups;
 use swarm_access::View;
@@ -6,9 +6,11 @@ use swarm_state::{BackupSettings, DeletionEffect};
 use swarm_types::{Finding, backups::BackupLocation};
 
 const CHECK: &str = "backup-versions";
+const NEXT_LOOK_UP: &str = "The leader reads the rules again within 15 minutes";
 
-/// Returns a warning if deleted data stays, and a note if that is unknown. The credentials of a
-/// well-protected bucket may be unable to read its rule, so the note is no problem.
+/// Returns an error if live data expires, a warning if deleted data stays, and a note if that is
+/// unknown. The credentials of a well-protected bucket may be unable to read its rule, so the note
+/// is no problem.
 pub(super) fn describe_deletions(view: &View, settings: &BackupSettings) -> Option<Finding> {
     if !view.principal.rights.cluster || settings.enabled_at.is_none() {
         return None;
@@ -35,7 +37,18 @@ pub(super) fn describe_deletions(view: &View, settings: &BackupSettings) -> Opti
                 "deleted backups still take space, because the bucket {name} keeps versions and \
                  no lifecycle rule removes them"
             ),
-            format!("Add {rule}"),
+            format!("Add {rule}. {NEXT_LOOK_UP}"),
+        )),
+        DeletionEffect::ExpiresBackups => Some(Finding::error(
+            CHECK,
+            format!(
+                "a lifecycle rule of the bucket {name} deletes objects by their age, although the \
+                 newest backup still needs the unchanged data of the first"
+            ),
+            format!(
+                "Remove `Expiration` from the rules for {scope} (on Backblaze B2, \
+                 `daysFromUploadingToHiding`), and run `swarm backup verify`. {NEXT_LOOK_UP}"
+            ),
         )),
         DeletionEffect::Unknown => Some(Finding::note(
             CHECK,
@@ -51,8 +64,8 @@ pub(super) fn describe_deletions(view: &View, settings: &BackupSettings) -> Opti
     }
 }
 
-/// Returns the warning while the swarm deletes in that bucket.
-pub(crate) fn find_kept_versions(view: &View) -> Option<Finding> {
+/// Returns the error or the warning while the swarm writes to that bucket.
+pub(crate) fn find_lifecycle_fault(view: &View) -> Option<Finding> {
     if !takes_backups(&view.state) {
         return None;
     }

@@ -8,7 +8,7 @@ mod omissions;
 mod runs;
 mod visibility;
 
-pub(crate) use deletions::find_kept_versions;
+pub(crate) use deletions::find_lifecycle_fault;
 pub(crate) use faults::{BackupFault, find_faults, takes_backups};
 pub use listing::{check_missing_backups, describe_backup_settings, list_backups};
 pub(crate) use omissions::{IncompleteService, find_incomplete_services};

@@ -3,8 +3,8 @@
 use crate::{
     Kind, Observations, Problem, Reference,
     backups::{
-        BackupFault, IncompleteService, find_faults, find_incomplete_services, find_kept_versions,
-        name_source, shows_backup_source, takes_backups,
+        BackupFault, IncompleteService, find_faults, find_incomplete_services,
+        find_lifecycle_fault, name_source, shows_backup_source, takes_backups,
     },
 };
 use std::{cell::LazyCell, time::Duration};
@@ -171,11 +171,14 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
 }
 
 pub(super) fn check_versions(&Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
-    let Some(finding) = find_kept_versions(view) else { return Vec::new() };
+    let Some(finding) = find_lifecycle_fault(view) else { return Vec::new() };
 
     let enabled_at = view.state.backups().settings().and_then(|settings| settings.enabled_at);
-    let title = "The bucket of the backups never frees space".to_owned();
-    vec![Problem::of_finding(&finding, None, enabled_at.unwrap_or_default(), title)]
+    let title = match finding.severity {
+        Severity::Error => "The bucket deletes backups that are still needed",
+        _ => "The bucket of the backups never frees space",
+    };
+    vec![Problem::of_finding(&finding, None, enabled_at.unwrap_or_default(), title.to_owned())]
 }
 
 /// The service leads an alert to the channels of its stack.

@@ -290,6 +290,15 @@ fn a_bucket_that_keeps_deleted_backups_is_a_problem_with_its_remedy() {
 }
 
 #[test]
+fn a_bucket_that_expires_live_backups_is_an_error() {
+    let world = world_with_deletions(DeletionEffect::ExpiresBackups);
+
+    let report = world.report(HOUR);
+
+    assert_eq!(report, "Error backup-versions: The bucket deletes backups that are still needed");
+}
+
+#[test]
 fn a_bucket_with_unreadable_settings_is_only_a_note() {
     for (effect, is_note) in
         [(DeletionEffect::Unknown, Some(true)), (DeletionEffect::FreesSpace, None)]

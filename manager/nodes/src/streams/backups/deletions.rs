@@ -2,7 +2,7 @@
 
 use super::{BackupRunner, RepositoryOrder};
 use std::time::Duration;
-use swarm_backup_job::Operation;
+use swarm_backup_job::{LifecycleFault, Operation};
 use swarm_state::{BackupSettings, DeletionEffect};
 
 /// `swarm backup enable` waits for the look-up.
@@ -17,8 +17,13 @@ pub async fn observe_deletion_effect(
     let look_up = runner.maintain(&order, Operation::InspectDeletions);
 
     let error = match tokio::time::timeout(LOOK_UP_TIMEOUT, look_up).await {
-        Ok(Ok(report)) if report.keeps_deleted_data => return DeletionEffect::KeepsVersions,
-        Ok(Ok(_)) => return DeletionEffect::FreesSpace,
+        Ok(Ok(report)) => {
+            return match report.lifecycle_fault {
+                None => DeletionEffect::FreesSpace,
+                Some(LifecycleFault::KeepsVersions) => DeletionEffect::KeepsVersions,
+                Some(LifecycleFault::ExpiresObjects) => DeletionEffect::ExpiresBackups,
+            };
+        }
         Ok(Err(error)) => error.to_string(),
         Err(elapsed) => elapsed.to_string(),
     };
