@@ -150,7 +150,9 @@ fn kind_of_host(host: &str) -> ChannelKind {
 }
 
 fn is_mattermost_hook(url: &Url) -> bool {
-    let Some((_, id)) = url.path().rsplit_once("/hooks/") else { return false };
+    let Some((_, id)) = url.path().trim_end_matches('/').rsplit_once("/hooks/") else {
+        return false;
+    };
     id.len() == MATTERMOST_ID_BYTES
         && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }

@@ -100,6 +100,7 @@ fn no_text_leaves_its_block_in_any_chat() {
         (SLACK, "text", 3000, &fence, has_only_whole_entities as fn(&str) -> bool),
         (MATTERMOST, "text", 3000, &fence, has_no_mention),
         (UNPREFIXED_MATTERMOST, "Text", 3000, &fence, has_no_mention),
+        (&format!("{UNPREFIXED_MATTERMOST}/"), "Text", 3000, &fence, has_no_mention),
         (DISCORD, "content", 2000, &fence, has_no_mention),
         (TELEGRAM, "text", 4096, &pre, has_only_whole_entities),
     ];
@@ -176,6 +177,23 @@ fn a_chat_shows_an_ordinary_alert_whole_and_without_a_preview() {
     assert_eq!(discord["flags"], 4);
     assert_eq!(discord["allowed_mentions"], json!({"parse": []}));
     assert_eq!(telegram["link_preview_options"], json!({"is_disabled": true}));
+}
+
+#[test]
+fn long_causes_push_no_alert_out_of_a_message() {
+    let titles = ["a is down", "b is down", "shop is down"];
+    let alerts = titles.map(|title| Alert {
+        title: title.into(),
+        cause: "x".repeat(1000),
+        ..Alert::default()
+    });
+    let message = Message::new(None, Some(ORIGIN), alerts.into());
+
+    let body = encode(DISCORD, &message);
+
+    let text = body["content"].as_str().unwrap();
+    assert!(titles.iter().all(|title| text.contains(title)), "{text}");
+    assert!(text.contains(&"x".repeat(1000)), "the first cause fits: {text}");
 }
 
 /// Accepts one mail, and returns the lines of the client.

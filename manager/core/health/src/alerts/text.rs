@@ -61,8 +61,10 @@ impl AlertText {
     /// splits no escape and no link, and leaves no block open.
     #[must_use]
     pub fn render(&self, markup: Markup, bytes_max: usize) -> String {
-        let paragraphs: Vec<_> = self.0.iter().map(|paragraph| paragraph.render(markup)).collect();
-        let whole = paragraphs.join(PARAGRAPH_BREAK);
+        let paragraphs = self.drop_details(markup, bytes_max);
+        let rendered: Vec<_> =
+            paragraphs.iter().map(|paragraph| paragraph.render(markup)).collect();
+        let whole = rendered.join(PARAGRAPH_BREAK);
         if whole.len() <= bytes_max {
             return whole;
         }
@@ -70,7 +72,7 @@ impl AlertText {
         let (open, close) = markup.block();
         let content_max = bytes_max.saturating_sub(open.len() + ELLIPSIS.len() + close.len());
         let mut text = String::new();
-        for (paragraph, rendered) in self.0.iter().zip(paragraphs) {
+        for (paragraph, rendered) in paragraphs.iter().zip(rendered) {
             if text.len() + rendered.len() + PARAGRAPH_BREAK.len() > content_max {
                 let start = markup.escape(&paragraph.lines, content_max - text.len());
                 return format!("{text}{open}{start}{ELLIPSIS}{close}");
@@ -81,6 +83,30 @@ impl AlertText {
         }
         unreachable!("the paragraphs exceed the limit")
     }
+
+    /// Reduces the last paragraphs to their headlines until all fit. An alert is sent only once, so
+    /// the long cause of another must not displace it.
+    fn drop_details(&self, markup: Markup, bytes_max: usize) -> Vec<Paragraph> {
+        let mut paragraphs = self.0.clone();
+        if paragraphs.len() < 2 {
+            return paragraphs;
+        }
+
+        let measure = |paragraph: &Paragraph| paragraph.render(markup).len();
+        let breaks_bytes = PARAGRAPH_BREAK.len() * (paragraphs.len() - 1);
+        let mut total_bytes = breaks_bytes + paragraphs.iter().map(measure).sum::<usize>();
+
+        for paragraph in paragraphs.iter_mut().rev() {
+            if total_bytes <= bytes_max {
+                break;
+            }
+
+            let headline = paragraph.to_headline();
+            total_bytes -= measure(paragraph) - measure(&headline);
+            *paragraph = headline;
+        }
+        paragraphs
+    }
 }
 
 impl Serialize for AlertText {
@@ -90,6 +116,11 @@ impl Serialize for AlertText {
 }
 
 impl Paragraph {
+    fn to_headline(&self) -> Self {
+        let headline = self.lines.lines().next().unwrap_or_default();
+        Self { lines: headline.to_owned(), link: None }
+    }
+
     fn render(&self, markup: Markup) -> String {
         let (open, close) = markup.block();
         let block = format!("{open}{}{close}", markup.escape(&self.lines, usize::MAX));
