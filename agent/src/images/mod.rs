@@ -246,6 +246,14 @@ impl Images {
         Ok(config.pinned_name(name))
     }
 
+    /// Pins the build that a client would get for the tag, if there is one.
+    pub(crate) async fn pin_newest_build(&self, tag: &ImageName) -> Result<(), ImageError> {
+        if let Some((stored_name, source)) = self.locate(tag, SearchKind::ForClient).await? {
+            self.pin(&source, &stored_name).await?;
+        }
+        Ok(())
+    }
+
     /// Whether the engine lists an image under exactly this name.
     pub(crate) async fn has_name(&self, name: &ImageName) -> Result<bool, ImageError> {
         let name = name.to_string();

@@ -252,7 +252,15 @@ impl ClusterSocket<'_> {
                 removal.at(format!("/images/{}", copy.agent_tag())).with_query(&removal.query);
             match self.merge_responses(MergedRequest::ImageRemoval, &Method::DELETE, &target).await
             {
-                Err(error) if error.status != StatusCode::NOT_FOUND => return Err(error),
+                Err(error) if error.status != StatusCode::NOT_FOUND => {
+                    // In the containerd store, only the agent's tag leads from the build to its
+                    // copies. The builder may have removed it by now, and a repetition needs it.
+                    if let Err(error) = images.pin_newest_build(&name).await {
+                        let error = chain(&error);
+                        tracing::warn!(image = %name, error, "the copies may outlast the build");
+                    }
+                    return Err(error);
+                }
                 _ => {}
             }
         }
