@@ -87,23 +87,19 @@ impl Fixture for Setup {
 fn remove_image_from_worker(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(WORKER);
     cluster.until("no image on the worker", TIMEOUT, || {
-        let images = host
-            .docker(&["images", "--quiet", "--no-trunc", &format!("{}/private", address(cluster))])?
-            .ok()?;
-        let listed = host
-            .docker(&["images", "--digests", "--format", "{{.Repository}}:{{.Tag}}@{{.Digest}}"])?
-            .ok()?;
-        for line in listed.lines().filter(|line| line.starts_with(&address(cluster))) {
-            let name = line.split("@").next().unwrap_or_default().trim_end_matches(":<none>");
-            let digest = line.split('@').nth(1).unwrap_or_default();
-            let full = if name.ends_with("private") {
-                format!("{name}@{digest}")
-            } else {
-                name.to_owned()
-            };
-            host.docker(&["rmi", "--force", &full])?;
+        // The containerd store keeps the name of a pull as it was, also with a tag and a digest.
+        let images = host.docker_api(&Request::get("/images/json"))?.json()?;
+        let names: Vec<_> = (images.as_array().into_iter().flatten())
+            .flat_map(|image| [&image["RepoTags"], &image["RepoDigests"]])
+            .flat_map(|names| names.as_array().into_iter().flatten())
+            .filter_map(|name| name.as_str())
+            .filter(|name| name.starts_with(&address(cluster)))
+            .collect();
+
+        for name in &names {
+            host.docker(&["rmi", "--force", name])?;
         }
-        ensure!(images.is_empty(), "{listed}");
+        ensure!(names.is_empty(), "{names:?}");
         Ok(())
     })
 }
