@@ -104,16 +104,25 @@ fn prometheus(cluster: &Cluster) -> Result<()> {
     docker(cluster, "rm --force prometheus").map(drop)
 }
 
-/// Debian 12's skopeo always uses API 1.22.
+/// Debian 12's skopeo always uses API 1.22, which Engine 29 refuses too.
 fn skopeo(cluster: &Cluster) -> Result<()> {
-    let hosts = r#"--src-daemon-host "$DOCKER_HOST" --dest-daemon-host "$DOCKER_HOST""#;
-    run_client(
-        cluster,
-        &format!(
-            r#"skopeo --tmpdir "$HOME" copy {hosts} docker-daemon:{BUSYBOX} docker-daemon:copied:1"#
-        ),
-    )?;
-    docker(cluster, "image inspect copied:1").map(drop)
+    const REFUSAL: &str = "client version 1.22 is too old";
+    let copy = |url: &str, name: &str| {
+        let hosts = format!("--src-daemon-host {url} --dest-daemon-host {url}");
+        let images = format!("docker-daemon:{BUSYBOX} docker-daemon:{name}");
+        run_client(cluster, &format!(r#"skopeo --tmpdir "$HOME" copy {hosts} {images}"#))
+    };
+
+    let through_engine = copy(&cluster.host(1).docker_url(), "direct:1");
+    let through_agent = copy(&cluster.agent(1).url(), "copied:1");
+
+    match (through_engine, through_agent) {
+        (Err(of_engine), Err(of_agent)) if of_engine.to_string().contains(REFUSAL) => {
+            ensure!(of_agent.to_string().contains(REFUSAL), "{of_agent}");
+            Ok(())
+        }
+        (_, copied) => copied.and_then(|_| docker(cluster, "image inspect copied:1").map(drop)),
+    }
 }
 
 /// Returns the value for `NODE_PATH`.
