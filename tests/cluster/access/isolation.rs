@@ -208,10 +208,7 @@ fn check_images(cluster: &Cluster) -> Result<()> {
         &format!("swarm stack grant jail --image {}", private.trim_end_matches(":1")),
     )?;
     expect_rejection(cluster, "jail_id", &copy, "needs a repository")?;
-    let by_digest = format!(
-        "jail/web@{}",
-        cluster.host(1).docker(&["inspect", "--format={{.Id}}", WEB_2])?.ok()?
-    );
+    let by_digest = format!("jail/web@{}", cluster.host(1).config_digest(WEB_2)?);
     expect_rejection(cluster, "jail_digest", &by_digest, "No such image")?;
     expect_start(cluster, "jail_x_digest", &by_digest)?;
     let line = format!(

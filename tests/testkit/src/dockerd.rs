@@ -34,6 +34,11 @@ impl Dockerd {
     /// Starts dockerd on a host and waits until it responds. `binaries` is a directory with the
     /// binaries of another engine version.
     pub(crate) fn start(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
+        let config = host.docker_config();
+        if !config.exists() {
+            fs::write(&config, "{}")?;
+        }
+
         let Some(other) = OtherEngine::from_environment()? else {
             return Self::spawn(host, binaries, extra_args);
         };
@@ -43,7 +48,7 @@ impl Dockerd {
 
         let mut flags = Vec::new();
         if binaries == other.dir {
-            flags = other.flags();
+            flags = other.flags(&fs::read_to_string(&config)?);
             // With this backend dockerd refuses to start until the operator turns forwarding on.
             if other.firewall == Firewall::Nftables {
                 host.sh("echo 1 >/proc/sys/net/ipv4/ip_forward")?.ok()?;
@@ -60,10 +65,6 @@ impl Dockerd {
 
     fn spawn(host: &Host, binaries: Option<&Path>, extra_args: &[&str]) -> Result<Self> {
         let dir = host.dir();
-        let config = host.docker_config();
-        if !config.exists() {
-            fs::write(&config, "{}")?;
-        }
         // A killed dockerd leaves its PID file behind, and another process may have that PID by
         // now.
         drop(fs::remove_file(dir.join("run/docker.pid")));
@@ -75,7 +76,7 @@ impl Dockerd {
         }
         command
             .arg("--config-file")
-            .arg(&config)
+            .arg(host.docker_config())
             .arg("--data-root")
             .arg(host.docker_data())
             .args(["--exec-root", "/run/docker", "--pidfile", "/run/docker.pid"])

@@ -206,6 +206,16 @@ impl Host {
         self.unix_request(&self.docker_socket(), request)
     }
 
+    /// Returns the digest of an image's config. Only the classic store shows it as the id.
+    pub fn config_digest(&self, image: &str) -> Result<String> {
+        let archive = self.dir.join("saved.tar").display().to_string();
+        self.docker(&["save", "--output", &archive, image])?.ok()?;
+        let manifest = self.exec("tar", &["-xOf", &archive, "manifest.json"])?.json()?;
+
+        let path = manifest[0]["Config"].as_str().context("the archive names no config")?;
+        Ok(format!("sha256:{}", path.trim_start_matches("blobs/sha256/").trim_end_matches(".json")))
+    }
+
     /// Sends a request to a unix socket. The path is resolved outside the host.
     pub fn unix_request(&self, socket: &Path, request: &Request) -> Result<Response> {
         let stream = UnixStream::connect(socket)

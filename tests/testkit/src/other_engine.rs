@@ -65,10 +65,12 @@ impl OtherEngine {
         Ok(Some(Self { dir, image_store, firewall }))
     }
 
-    /// Returns the flags of dockerd that select the settings.
-    pub(crate) fn flags(&self) -> Vec<&'static str> {
+    /// Returns the flags of dockerd that select the settings. `config` is its `daemon.json`.
+    pub(crate) fn flags(&self, config: &str) -> Vec<&'static str> {
         let mut flags = Vec::new();
-        if self.image_store == ImageStore::Containerd {
+
+        // dockerd has only the classic store for remapped users.
+        if self.image_store == ImageStore::Containerd && !config.contains("userns-remap") {
             flags.extend(["--feature=containerd-snapshotter", "--storage-driver=overlayfs"]);
         }
         if self.firewall == Firewall::Nftables {

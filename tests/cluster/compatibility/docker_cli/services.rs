@@ -71,14 +71,8 @@ pub(crate) fn a_service_is_shown(setup: &Setup) -> Result<()> {
     let service = setup.docker(1, &["service", "inspect", "web"])?.json()?[0].clone();
     let id = text_at(&service, "/ID").context("no id")?;
     ensure!(service["Spec"]["Labels"] == json!({"tier": "front"}), "{service}");
-
-    // Only the classic store shows the digest of the config as the id of an image.
-    let saved = setup.sh(1, &format!("$DOCKER save {WEB_1} | tar -xO manifest.json"))?.json()?;
-    let config_path = text_at(&saved, "/0/Config").context("no config")?;
-    let config = config_path.trim_start_matches("blobs/sha256/").trim_end_matches(".json");
-    let pinned = format!("{WEB_1}@sha256:{config}");
+    let pinned = format!("{WEB_1}@{}", setup.cluster.host(1).config_digest(WEB_1)?);
     ensure!(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == pinned, "{service}");
-
     // The client requests `insertDefaults`.
     ensure!(
         service["Spec"]["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] == 10_000_000_000_u64,
