@@ -32,7 +32,14 @@ pub(super) fn start_stand_in(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn stop_stand_in(cluster: &Cluster) -> Result<()> {
     let rule = stand_in_rule(cluster);
-    sh(cluster, 1, &format!("[ -e /run/stand-in.pids ] || exit 0; kill $(cat /run/stand-in.pids); iptables -t nat -D {rule}")).map(drop)
+
+    // Engine 29 holds the port also without IPVS, so the first server may have exited at once.
+    let script = format!(
+        "[ -e /run/stand-in.pids ] || exit 0
+        for pid in $(cat /run/stand-in.pids); do [ ! -e /proc/$pid ] || kill $pid; done
+        iptables -t nat -D {rule}"
+    );
+    sh(cluster, 1, &script).map(drop)
 }
 
 fn stand_in_rule(cluster: &Cluster) -> String {
