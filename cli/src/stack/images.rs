@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_compose::IMAGE_LABEL;
 use swarm_types::deploy::{ComposeProject, ImageLookup, PullPolicy, RegistryImage, StackSpec};
-use swarm_types::distribution::keep_stack_pin;
+use swarm_types::distribution::keep_pin;
 use swarm_types::lookup::Lookup;
 use swarm_types::validate::ImageReference;
 use swarm_types::{ContainerSpec, RegistryAuth, Service, ServiceSpec, TaskSpec};
@@ -114,8 +114,11 @@ pub(super) async fn pin_all(
             return Err(cause.context(&format!("could not pull {}", image_of(specs[0]))));
         }
 
-        // The manager would keep the digests too, but Docker's warning would then be wrong.
-        let keep = |spec: &mut ServiceSpec| keep_stack_pin(deployed.get(&spec.name)?, spec);
+        // The running image decides, however an earlier file has spelled it. The manager cannot
+        // tell a failed look-up from `--resolve-image never` once the file's text has changed.
+        let keep = |spec: &mut ServiceSpec| {
+            keep_pin(&deployed.get(&spec.name)?.task_template, &mut spec.task_template)
+        };
         let warnings: BTreeSet<_> =
             specs.into_iter().map(|spec| keep(spec).unwrap_or_else(|| unpinned.clone())).collect();
         warnings.iter().for_each(|warning| warn(warning));

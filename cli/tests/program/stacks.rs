@@ -68,6 +68,35 @@ fn a_deployment_is_one_request_and_queries_each_image_once() {
 }
 
 #[test]
+fn a_failed_look_up_keeps_the_digest_whatever_the_last_file_named() {
+    let pinned = format!("pg:17@sha256:{}", "a".repeat(64));
+    let deployed = json!([{
+        "ID": "k".repeat(25),
+        "Spec": {
+            "Name": "s_db",
+            "Labels": {"com.docker.stack.image": "pg:16"},
+            "TaskTemplate": {"ContainerSpec": {"Image": pinned}},
+        },
+    }]);
+    let daemon = FakeDaemon::new(move |request: &Request| match request.route.as_str() {
+        "GET /services" => Some((200, deployed.to_string())),
+        "POST /swarm/stacks/s/deploy" => Some((200, json!({"Number": 2}).to_string())),
+        route if route.starts_with("GET /distribution/") => Some((429, "{}".to_owned())),
+        _ => None,
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+
+    for image in ["pg:17", "docker.io/library/pg:17"] {
+        let path = file(&dir, &format!("services: {{db: {{image: '{image}'}}}}"));
+
+        let run = daemon.run(&format!("stack deploy -d -c {path} s"));
+
+        assert!(run.code == 0 && run.err.contains("keeps its digest"), "{run:?}");
+        assert!(last_body(&daemon)["Stack"].to_string().contains(&pinned), "{image}");
+    }
+}
+
+#[test]
 fn a_pull_that_cannot_ask_the_registry_deploys_nothing() {
     let daemon = FakeDaemon::new(|request: &Request| match request.route.as_str() {
         "GET /services" => Some((200, "[]".to_owned())),
