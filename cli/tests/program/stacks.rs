@@ -72,6 +72,9 @@ fn a_failed_look_up_keeps_the_digest_whatever_the_last_file_named() {
     let pinned = format!("pg:17@sha256:{}", "a".repeat(64));
     let deployed = json!([{
         "ID": "k".repeat(25),
+        "Version": {"Index": 1},
+        "CreatedAt": "2026-01-01T00:00:00Z",
+        "UpdatedAt": "2026-01-01T00:00:00Z",
         "Spec": {
             "Name": "s_db",
             "Labels": {"com.docker.stack.image": "pg:16"},
