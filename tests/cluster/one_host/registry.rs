@@ -492,15 +492,10 @@ fn no_plaintext_credentials(cluster: &Cluster) -> Result<()> {
 }
 
 /// The BuildKit of Docker 20.10 ignores a subnet in `--insecure-registry`, but uses plain HTTP on
-/// the loopback address. That of Docker 29 insists on HTTPS there.
+/// the loopback address.
 fn build_on_a_private_base(cluster: &Cluster) -> Result<()> {
-    let version = cluster.host(1).docker(&["version", "--format={{.Server.Version}}"])?.ok()?;
-    let major: u32 = version.split('.').next().unwrap_or_default().parse()?;
-    let registry = if major < 29 { "127.0.0.1:5000".to_owned() } else { address(cluster) };
-
-    write_config(cluster, "build-login", &json!({"auths": {&registry: {"auth": LOGIN}}}))?;
-    let dockerfile = format!("FROM {registry}/private:1\nCOPY stack.yml /");
-    let section = json!({"pull": true, "dockerfile_inline": dockerfile});
+    write_config(cluster, "build-login", &json!({"auths": {"127.0.0.1:5000": {"auth": LOGIN}}}))?;
+    let section = json!({"pull": true, "dockerfile_inline": "FROM 127.0.0.1:5000/private:1\nCOPY stack.yml /"});
     let file = json!({"services": {"app": {"build": section, "deploy": {"replicas": 0}}}});
     let dir = cluster.host(1).dir().join("source");
     fs::create_dir(&dir)?;

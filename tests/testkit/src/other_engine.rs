@@ -67,7 +67,8 @@ impl OtherEngine {
 
     /// Returns the flags of dockerd that select the settings. `config` is its `daemon.json`.
     pub(crate) fn flags(&self, config: &str) -> Vec<&'static str> {
-        let mut flags = Vec::new();
+        // For Engine 29, the subnet of the test registries replaces this default.
+        let mut flags = vec!["--insecure-registry=127.0.0.0/8"];
 
         // dockerd has only the classic store for remapped users.
         if self.image_store == ImageStore::Containerd && !config.contains("userns-remap") {

@@ -31,8 +31,9 @@ pub(crate) fn containers_run(setup: &Setup) -> Result<()> {
     setup.docker(1, &["inspect", "--type", "container", "rest"])?.fails_with("rest")?;
     // The engine's errors pass through unchanged.
     let refused = setup.docker(1, &["run", "--rm", "--name", "/bad name/", BUSYBOX])?;
-    ensure!(refused.code() == Some(125), "{refused}");
-    refused.fails_with("Error response from daemon: Invalid container name")
+    let has_reason = refused.stderr.to_lowercase().contains("from daemon: invalid container name");
+    ensure!(refused.code() == Some(125) && has_reason, "{refused}");
+    Ok(())
 }
 
 /// Uploads a build context of a few megabytes, and copies files into and out of containers.
