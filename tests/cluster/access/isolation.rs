@@ -208,9 +208,15 @@ fn check_images(cluster: &Cluster) -> Result<()> {
         &format!("swarm stack grant jail --image {}", private.trim_end_matches(":1")),
     )?;
     expect_rejection(cluster, "jail_id", &copy, "needs a repository")?;
-    let by_digest = format!("jail/web@{}", cluster.host(1).config_digest(WEB_2)?);
+
+    let config = cluster.host(1).config_digest(WEB_2)?;
+    let by_digest = format!("jail/web@{config}");
     expect_rejection(cluster, "jail_digest", &by_digest, "No such image")?;
-    expect_start(cluster, "jail_x_digest", &by_digest)?;
+    // Only the classic store finds an image of another repository by the digest of its config.
+    if cluster.host(1).docker(&["inspect", &config])?.status.success() {
+        expect_start(cluster, "jail_x_digest", &by_digest)?;
+    }
+
     let line = format!(
         "service create --detach --no-resolve-image --with-registry-auth {}",
         flags(cluster, "jail_pull", &private)

@@ -113,8 +113,16 @@ pub(crate) fn stats_are_shown(setup: &Setup) -> Result<()> {
 /// Bodies and statuses equal dockerd's byte for byte.
 pub(crate) fn responses_equal_those_of_dockerd(setup: &Setup) -> Result<()> {
     let host = setup.cluster.host(1);
+
+    // The agent lowers the API version of an engine that is later than itself.
+    let ours = setup.cluster.api(1, &Request::get("/version"))?;
+    let theirs = host.docker_api(&Request::get("/version"))?;
+    let offered = ours.json()?["ApiVersion"].to_string();
+    let of_engine = theirs.json()?["ApiVersion"].to_string();
+    let expected = theirs.ok()?.replace(&of_engine, &offered);
+    ensure!(ours.ok()? == expected, "the version is not {expected}");
+
     for path in [
-        "/version",
         "/images/swarm-test/web:1/json",
         "/containers/json?all=1",
         "/v1.41/networks/bridge",
