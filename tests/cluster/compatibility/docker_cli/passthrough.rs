@@ -127,7 +127,7 @@ pub(crate) fn responses_equal_those_of_dockerd(setup: &Setup) -> Result<()> {
         "/containers/json?all=1",
         "/v1.41/networks/bridge",
         "/containers/nobody/json",
-        "/v1.30/images/nothing/json",
+        "/v1.40/images/nothing/json",
         "/volumes",
         "/no/such/path",
     ] {
