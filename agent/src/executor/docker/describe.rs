@@ -191,7 +191,7 @@ mod tests {
             ]
         );
     }
-    /// Disabled plugins are omitted, and a setting without a value is accepted.
+
     #[tokio::test]
     async fn a_failed_listing_keeps_the_plugins() {
         let listed = r#"[{"Name":"nfs","Enabled":true,"Config":{"Interface":{}}}]"#;
@@ -212,6 +212,7 @@ mod tests {
         }
     }
 
+    /// Disabled plugins are omitted, and a setting without a value is accepted.
     #[test]
     fn the_description_includes_managed_plugins() {
         let plugin = |name: &str, enabled: bool, types: serde_json::Value| {
