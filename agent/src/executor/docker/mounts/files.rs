@@ -450,6 +450,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let files = TaskFiles::new(dir.path().join("files"));
         files.clear().await.expect("nothing to clear");
+
         let mounts = files
             .write(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)])
             .await
@@ -457,12 +458,14 @@ mod tests {
         let source = PathBuf::from(mounts[0].source.as_deref().expect("a source"));
         assert_eq!((mounts[0].target.as_deref(), mounts[0].read_only), (Some("/a"), Some(true)));
         assert!(fs::read(&source).is_err());
+
         let start = async {
             files
                 .reveal_during(task(1), ContainerLabels::default(), async {})
                 .await
                 .expect("another start");
             assert!(fs::read(&source).is_ok());
+
             files.remove(task(1)).await.expect("removed");
             files
                 .restore(task(1), &[file("/a", 5, 0o400), file("/b", 0, 0o4755)])
@@ -481,6 +484,7 @@ mod tests {
         };
         files.reveal_during(task(1), ContainerLabels::default(), start).await.expect("started");
         assert!(fs::read(&source).is_err());
+
         // The engine completes a start that the agent abandoned.
         assert!(
             files
@@ -492,6 +496,7 @@ mod tests {
         files.conceal(task(1)).expect("concealed");
         assert!(fs::read(&source).is_err());
         assert!(tmpfs::is_mounted(&files.root).expect("a directory"));
+
         // A restarted agent reuses the tmpfs and removes stale files.
         let later = TaskFiles::new(files.root.clone());
         later.write(task(2), &[file("/a", 0, 0o444)]).await.expect("written");
@@ -502,12 +507,14 @@ mod tests {
             later.has(task(1)).await.expect("readable")
                 && !later.has(task(3)).await.expect("readable")
         );
+
         fs::create_dir(later.root.join(task(3).as_str()).with_extension(TEMP_EXTENSION))
             .expect("a directory");
         assert!(
             !later.has(task(3)).await.expect("readable"),
             "an unfinished directory does not count"
         );
+
         later.retain(&BTreeSet::new()).await.expect("cleaned");
         assert_eq!(
             task_directories(&later.root).expect("readable"),
