@@ -20,7 +20,7 @@ info:
     identifier: Apache-2.0
     name: Apache-2.0
   title: Swarm's additions to the Docker Engine API
-  version: 0.3.1-dev
+  version: 0.4.0-dev
 servers:
 - description: The Unix socket /run/swarm/swarm.sock. The host name is ignored.
   url: http://localhost
