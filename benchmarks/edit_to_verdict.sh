@@ -34,7 +34,7 @@ measure() {
 }
 
 for _ in $(seq "${1:-3}"); do
-	measure agent/src/executor/docker/container_state.rs 'agent executor::'
+	measure agent/tasks/src/executor/docker/container_state.rs 'agent executor::'
 	measure manager/api/src/nodes/mod.rs 'manager/api tests::nodes'
 	measure manager/core/access/src/admission/mounts.rs manager/core/access
 	measure manager/core/planner/src/scheduler/filters.rs 'manager/core/planner placement::'

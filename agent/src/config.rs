@@ -1,13 +1,15 @@
 //! Builds the agent's configuration from flags, a TOML file with the same keys, and the
 //! environment.
 
-use crate::backend::{Endpoint, InvalidEndpoint};
 use serde::Deserialize;
 use std::{
     io,
     net::ToSocketAddrs as _,
     path::{Path, PathBuf},
 };
+use swarm_backend::{Endpoint, InvalidEndpoint};
+use swarm_gateway::listener::TlsFiles;
+use swarm_host::logging::{LogFormat, LogLevel};
 use swarm_types::{GenericResource, Labels};
 
 const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
@@ -119,57 +121,6 @@ struct Settings {
     log_format: Option<LogFormat>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogLevel {
-    /// Failures only.
-    Error,
-    /// Also problems that need an operator's attention.
-    #[value(alias = "warning")]
-    #[serde(alias = "warning")]
-    Warn,
-    /// Also membership and task changes.
-    #[default]
-    Info,
-    /// Also single steps.
-    Debug,
-    /// Everything.
-    Trace,
-}
-
-impl LogLevel {
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Warn => "warn",
-            Self::Info => "info",
-            Self::Debug => "debug",
-            Self::Trace => "trace",
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// Human-readable lines.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
-}
-
-impl LogFormat {
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Json => "json",
-        }
-    }
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("could not read the configuration file {path}")]
@@ -206,15 +157,6 @@ pub enum ConfigError {
     EmptyHostname,
     #[error("could not read this host's name; set hostname")]
     Hostname(#[source] io::Error),
-}
-
-/// The PEM files of the API's TCP listeners.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    /// The CAs that verify client certificates. `None` disables client authentication.
-    pub client_ca: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone)]

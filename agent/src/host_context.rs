@@ -1,12 +1,15 @@
 //! The parts of the agent that exist whether or not the host is in a swarm.
 
 use super::paths::Paths;
-use crate::{
-    config::Config, doctor::Doctor, executor::Executor, images::Images, log_files::LogArchive,
-    metrics::Metrics, network::Networks, streams::calls::StreamSender, task_sockets::TaskSockets,
-};
+use crate::config::Config;
 use std::sync::Arc;
 use swarm_engine::Engine;
+use swarm_gateway::{doctor::Doctor, metrics::Metrics};
+use swarm_host::streams::calls::StreamSender;
+use swarm_network::Networks;
+use swarm_tasks::{
+    executor::Executor, images::Images, log_files::LogArchive, task_sockets::TaskSockets,
+};
 use swarm_types::NodeDescription;
 use tokio::sync::watch;
 

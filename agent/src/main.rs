@@ -11,7 +11,8 @@
 
 use clap::Parser as _;
 use std::{io::Write as _, process::ExitCode};
-use swarm_agent::{chain, config::Flags, daemon};
+use swarm_agent::{config::Flags, daemon};
+use swarm_types::error_chain::chain;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();

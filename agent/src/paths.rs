@@ -2,17 +2,15 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use crate::{
-    chain,
-    identity::{manager_dir::ManagerDir, record::RecordFile},
-};
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
+use swarm_host::identity::{manager_dir::ManagerDir, record::RecordFile};
 use swarm_pki::CertStore;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
+use swarm_types::error_chain::chain;
 
 declare_record! {
     /// The file is empty. The manager only checks whether it exists.
@@ -58,7 +56,7 @@ impl Paths {
     pub(crate) fn new(state_dir: &Path) -> Self {
         let state_dir = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
         Self {
-            lock: state_dir.join(crate::network::AGENT_LOCK),
+            lock: state_dir.join(swarm_network::AGENT_LOCK),
             worker: state_dir.join("worker"),
             files: state_dir.join("files"),
             task_sockets: state_dir.join("task-sockets"),
@@ -68,7 +66,7 @@ impl Paths {
             history_marks: state_dir.join("history-marks"),
             manager: ManagerDir::new(&state_dir),
             manager_socket: state_dir.join("manager.sock"),
-            manager_lock: state_dir.join(crate::supervisor::MANAGER_LOCK),
+            manager_lock: state_dir.join(swarm_host::supervisor::MANAGER_LOCK),
             manager_log: state_dir.join("manager.log"),
             init: state_dir.join("init.json"),
             restore_socket: state_dir.join("restore.sock"),
@@ -100,7 +98,7 @@ impl Paths {
         remove_file(&self.confirmed_images)?;
         remove_file(&self.history_marks)?;
         // The WireGuard key belongs to one membership.
-        remove_file(&self.state_dir.join(crate::network::TUNNEL_KEY))?;
+        remove_file(&self.state_dir.join(swarm_network::TUNNEL_KEY))?;
         remove_file(&self.restore_socket)?;
         remove_file(&self.init)
     }

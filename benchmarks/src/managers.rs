@@ -11,7 +11,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
-use swarm_agent::identity::manager_requests;
+use swarm_host::identity::manager_requests;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_protocol::{Call as _, IssueRequest, calls};
 use swarm_types::{Availability, NodeId, RemoteManager};

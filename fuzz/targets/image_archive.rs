@@ -5,7 +5,7 @@
 #[path = "../tar_checksums.rs"]
 mod tar_checksums;
 
-use swarm_agent::ImageExport;
+use swarm_tasks::images::ImageExport;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let archive = tar_checksums::repair_checksums(input);

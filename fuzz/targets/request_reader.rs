@@ -3,7 +3,7 @@
 #![cfg_attr(not(test), no_main)]
 
 use std::sync::LazyLock;
-use swarm_agent::gateway::request_reader::{ResponseProgress, normalize_requests};
+use swarm_gateway::request_reader::{ResponseProgress, normalize_requests};
 use tokio::{
     io::AsyncReadExt as _,
     runtime::{Builder, Runtime},

@@ -59,7 +59,7 @@ expect_part build --tests --package swarm-api
 expect_none 'swarm-manager|swarm-raft|openraft'
 
 expect_crates manager/core/planner manager/core/planner
-expect_crates 'agent worker::' agent
+expect_crates 'agent/tasks worker::' agent/tasks
 expect_crates 'manager recovery::' manager
 expect_crates manager/api manager/api
 expect_crates worlds_heal_from_seed tests/simulation

@@ -53,8 +53,8 @@
 //! - `port_reservation.rs` keeps a published port for its first holder on this host, also while the
 //!   agent restarts. The node's status reports a conflict.
 //! - `reachability/` probes the nodes in use, and removes the backends on those that fail.
-//!   `agent/src/network/avoidance.rs` does so for DNS and the proxy.
-//! - `connections/` resets the connections of lost tasks. `agent/src/network/resets.rs` decides
+//!   `agent/network/src/avoidance.rs` does so for DNS and the proxy.
+//! - `connections/` resets the connections of lost tasks. `agent/network/src/resets.rs` decides
 //!   when.
 //! - `forwarding/` alone turns the host's IP forwarding on. Its `decision.rs` is the table of which
 //!   program drops what the host does not need.

@@ -4,18 +4,16 @@ use super::{
     DaemonError, HELPERS, Paths, StateLock, prepare_containers, systemd::InheritedSockets,
     with_runtime,
 };
+use crate::config::Config;
 use crate::member::stop_orphaned_manager;
-use crate::{
-    chain,
-    config::Config,
-    executor::{Executor, ExecutorError, stop_and_remove_all},
-    identity::record::RecordFile,
-    log_files::LogArchive,
-    logging,
-};
 use swarm_engine::Engine;
+use swarm_host::{identity::record::RecordFile, logging};
 use swarm_pki::CertStore;
-use swarm_types::NodeId;
+use swarm_tasks::{
+    executor::{Executor, ExecutorError, stop_and_remove_all},
+    log_files::LogArchive,
+};
+use swarm_types::{NodeId, error_chain::chain};
 
 /// Ends all helper processes, and removes the task containers, their secrets, the cluster
 /// networks and the driver's socket. Standalone containers lose their cluster networks and keep

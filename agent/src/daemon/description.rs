@@ -8,16 +8,17 @@
 //! driver. With an unsupported release of Docker it keeps its session and receives no new tasks,
 //! because its containers may still run.
 
-use crate::{
-    chain,
-    executor::{Executor, ExecutorError},
-    identity::{address::Interface, interfaces::interfaces},
-    network::host_network::{is_for_containers, is_routable, observe_host_subnets},
-    watch_ext::send_if_changed,
-};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 use swarm_engine_settings::require_supported_release;
-use swarm_types::{EngineDescription, GenericResource, Labels, NodeDescription};
+use swarm_host::{
+    identity::{address::Interface, interfaces::interfaces},
+    watch_ext::send_if_changed,
+};
+use swarm_network::host_network::{is_for_containers, is_routable, observe_host_subnets};
+use swarm_tasks::executor::{Executor, ExecutorError};
+use swarm_types::{
+    EngineDescription, GenericResource, Labels, NodeDescription, error_chain::chain,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -230,10 +231,8 @@ fn host_addresses(interfaces: &[Interface]) -> Vec<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::executor::{
-        docker::{DockerExecutor, stub_dockerd},
-        fake::FakeEngine,
-    };
+    use swarm_agent_peers::stub_dockerd;
+    use swarm_tasks::executor::{docker::DockerExecutor, fake::FakeEngine};
 
     #[test]
     fn a_host_reports_only_the_addresses_that_other_machines_reach() {

@@ -1,15 +1,16 @@
-//! Lists all kinds of helper processes. [`crate::helpers`] explains how to add one.
+//! Lists all kinds of helper processes. [`swarm_host::helpers`] explains how to add one.
 
-use crate::{executor::job_standby, helpers::HelperTable, network, supervisor, volumes};
+use swarm_host::{helpers::HelperTable, supervisor};
+use swarm_tasks::{executor::job_standby, volumes};
 
 /// The subcommands, the start and the stop of the agent, the doctor and the clean-up walk this
 /// table.
 pub const HELPERS: HelperTable = HelperTable(&[
     supervisor::MANAGER,
-    network::PROXY,
-    network::TUNNEL,
-    network::DNS_STANDBY,
-    network::DRIVER_STANDBY,
+    swarm_network::PROXY,
+    swarm_network::TUNNEL,
+    swarm_network::DNS_STANDBY,
+    swarm_network::DRIVER_STANDBY,
     job_standby::JOB_STANDBY,
     volumes::FREEZER,
     volumes::BACKUP,
@@ -18,7 +19,6 @@ pub const HELPERS: HelperTable = HelperTable(&[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::helpers::{Lifetime, Locator, Program, Starter, lock_before_exec};
     use std::{
         collections::BTreeSet,
         fs::{self, File},
@@ -26,6 +26,7 @@ mod tests {
         path::Path,
         process::{Command, Stdio},
     };
+    use swarm_host::helpers::{Lifetime, Locator, Program, Starter, lock_before_exec};
 
     #[test]
     fn the_declarations_are_consistent() {

@@ -11,24 +11,7 @@ pub use clean_up::clean_up;
 pub use helper_table::HELPERS;
 pub use lock::LockError;
 
-use crate::{
-    Endpoint,
-    config::Config,
-    doctor::Doctor,
-    executor::{DockerExecutor, Executor as _, job_standby},
-    gateway::{Gateway, NodeServices, Socket, VolumeGuard},
-    host_context::HostContext,
-    images::Images,
-    listener::{BindError, Listener, ServerTlsError, server_tls},
-    log_files::LogArchive,
-    logging,
-    metrics::{self, Metrics},
-    network::{EngineNetworks, NetworkError, Networks, driver_name},
-    node::Node,
-    paths::Paths,
-    selinux::Selinux,
-    volumes::Volumes,
-};
+use crate::{config::Config, host_context::HostContext, node::Node, paths::Paths};
 use description::DescriptionLoop;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use lock::StateLock;
@@ -39,8 +22,24 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_backend::Endpoint;
 use swarm_engine::Engine;
 use swarm_files::beneath::{Directory, LinkPolicy};
+use swarm_gateway::{
+    Gateway, NodeServices, Socket, VolumeGuard,
+    doctor::Doctor,
+    listener::{BindError, Listener, ServerTlsError, server_tls},
+    metrics::{self, Metrics},
+};
+use swarm_host::logging;
+use swarm_network::{EngineNetworks, NetworkError, Networks, driver_name};
+use swarm_tasks::{
+    executor::{DockerExecutor, Executor as _, job_standby},
+    images::Images,
+    log_files::LogArchive,
+    selinux::Selinux,
+    volumes::Volumes,
+};
 use systemd::InheritedSockets;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},

@@ -1,11 +1,11 @@
 //! Readiness notification, watchdog and socket activation. All of them do nothing without systemd.
 
-use crate::socket_file::{is_dead, is_same_file};
 use sd_notify::NotifyState;
 use std::{
     os::{fd::FromRawFd as _, unix::net::UnixListener},
     path::{Path, PathBuf},
 };
+use swarm_host::socket_file::{is_dead, is_same_file};
 
 /// The listeners of the socket unit. Their files outlive the agent, so a container's mount of one
 /// stays valid.

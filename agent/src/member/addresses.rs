@@ -1,8 +1,9 @@
 //! Keeps a member's addresses current, and passes each change to its session and its manager.
 
 use super::{Member, lifecycle::ManagerLifecycle, manager::manager_addresses};
-use crate::{
-    chain,
+use futures_util::future::OptionFuture;
+use std::{net::SocketAddr, time::Duration};
+use swarm_host::{
     identity::{
         address, host_name,
         interfaces::{AddressEvents, interfaces},
@@ -13,9 +14,7 @@ use crate::{
     membership::InitError,
     watch_ext::send_if_changed,
 };
-use futures_util::future::OptionFuture;
-use std::{net::SocketAddr, time::Duration};
-use swarm_types::{JoinRequest, NodeId, RemoteManager};
+use swarm_types::{JoinRequest, NodeId, RemoteManager, error_chain::chain};
 use tokio::time::{Instant, sleep_until};
 
 /// The kernel reports changes of interfaces at once. This interval covers changes in DNS.
@@ -83,7 +82,7 @@ impl Member {
         }
     }
 
-    /// See [`Membership::reconnect`](crate::membership::Membership::reconnect). An error changes
+    /// See [`Membership::reconnect`](swarm_host::membership::Membership::reconnect). An error changes
     /// nothing.
     pub(crate) async fn reconnect(&mut self, mut request: JoinRequest) -> Result<(), InitError> {
         let interfaces = interfaces()?;

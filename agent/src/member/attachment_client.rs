@@ -1,12 +1,9 @@
 //! Sends the network attachment requests of standalone containers to the managers, over port 2377.
 
-use crate::{
-    identity::manager_requests::check_history,
-    network::{AttachmentApi, ManagersUnavailable},
-    session::SessionState,
-};
 use futures_util::future::BoxFuture;
 use std::{sync::Arc, time::Duration};
+use swarm_host::{identity::manager_requests::check_history, session::SessionState};
+use swarm_network::{AttachmentApi, ManagersUnavailable};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{
     AttachRequest, AttachResponse, Call, DetachRequest, FindNetworkRequest, FindNetworkResponse,

@@ -6,15 +6,15 @@
 //! the tasks, and the member stops the manager. Neither deletes data.
 
 use super::Member;
-use crate::{
-    chain,
-    identity::{interfaces::interfaces, relocation, renewal::Renewal},
-    session::SessionState,
-};
 use std::{
     pin::pin,
     time::{Duration, SystemTime},
 };
+use swarm_host::{
+    identity::{interfaces::interfaces, relocation, renewal::Renewal},
+    session::SessionState,
+};
+use swarm_types::error_chain::chain;
 use tokio::{sync::watch, time::timeout};
 
 /// A host without an engine opens no session, and must still renew its certificate.

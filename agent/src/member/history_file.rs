@@ -7,7 +7,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "this file is in the state directory")]
 
-use crate::blocking::run_blocking;
 use std::{
     fs::OpenOptions,
     io,
@@ -17,6 +16,7 @@ use std::{
     time::Duration,
 };
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
+use swarm_host::blocking::run_blocking;
 use swarm_protocol::history::HistoryMarks;
 use tokio::{sync::watch, time::sleep};
 

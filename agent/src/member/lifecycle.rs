@@ -7,7 +7,7 @@
 //! The one exception is a host that the leader has refused as a copy. It runs no manager.
 
 use super::manager::RunningManager;
-use crate::supervisor::ManagerState;
+use swarm_host::supervisor::ManagerState;
 
 pub(super) enum ManagerLifecycle {
     /// No manager runs. This is the only state in which one may start.

@@ -1,16 +1,14 @@
 //! Starts the supervisor of the local manager, and derives this node's addresses from its record.
 
-use crate::{
-    config::Config,
-    host_context::HostContext,
+use crate::{config::Config, host_context::HostContext, paths::Paths};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use swarm_host::{
     identity::{
         address::{self, Interface},
         record::{NodeRecord, Phase},
     },
-    paths::Paths,
     supervisor::{self, ManagerCommand, ManagerState, StartMode, StopMode, Supervisor, Unit},
 };
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use swarm_pki::CertStore;
 use swarm_protocol::ManagerAddresses;
 use swarm_types::{NodeId, Role};

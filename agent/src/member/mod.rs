@@ -17,21 +17,6 @@ pub(crate) use manager::{RunningManager, manager_command, start_manager, stop_or
 pub(crate) use session_runner::open_worker;
 
 use crate::host_context::HostContext;
-use crate::{
-    chain,
-    executor::NodeContext,
-    identity::{
-        interfaces::interfaces,
-        record::{NodeRecord, RecordFile},
-        renewal::{Renewal, RenewalRequest, RenewalState},
-        role_of,
-    },
-    membership::{InitError, ManagerView, NodeView},
-    session::SessionState,
-    supervisor::{self, ManagerState, StopMode},
-    watch_ext::send_if_changed,
-    worker::WorkerHandle,
-};
 use addresses::AddressCheckTimer;
 use copied_host::renew_unless_copy;
 use futures_util::future::OptionFuture;
@@ -43,11 +28,24 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use swarm_host::{
+    identity::{
+        interfaces::interfaces,
+        record::{NodeRecord, RecordFile},
+        renewal::{Renewal, RenewalRequest, RenewalState},
+        role_of,
+    },
+    membership::{InitError, ManagerView, NodeView},
+    session::SessionState,
+    supervisor::{self, ManagerState, StopMode},
+    watch_ext::send_if_changed,
+};
 use swarm_pki::{CertStore, LiveIdentity, RootBundle, StoredIdentity};
 use swarm_protocol::{NodeConfig, history::HistoryMarks};
+use swarm_tasks::{executor::NodeContext, worker::WorkerHandle};
 use swarm_types::{
     JoinRequest, LocalNodeState, NodeDescription, NodeId, RemoteManager, Role, TaskDefaults,
-    TlsInfo, hosts::COPY_ADVICE,
+    TlsInfo, error_chain::chain, hosts::COPY_ADVICE,
 };
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -408,7 +406,7 @@ impl Member {
         let roots = self.roots.borrow().clone();
         for addr in self.record.other_manager_addrs(Some(self.node_id)) {
             let identity = Arc::clone(&self.identity);
-            match crate::identity::manager_requests::leave(&addr, identity, &roots).await {
+            match swarm_host::identity::manager_requests::leave(&addr, identity, &roots).await {
                 Ok(()) => return,
                 Err(error) => {
                     tracing::info!(%error, "could not notify a manager that this node leaves")

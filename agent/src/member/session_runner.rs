@@ -5,22 +5,25 @@ use super::{
     attachment_client::AttachmentClient, history_file::store_marks,
     task_tunnels::serve_task_sockets,
 };
-use crate::{
-    chain,
+use crate::host_context::HostContext;
+use std::{net::IpAddr, sync::Arc, time::Duration};
+use swarm_gateway::{
     doctor::ManagerChecks,
-    host_context::HostContext,
-    images::ImageRpc,
-    logs::LogReader,
     metrics::{MemberSources, UsageSampler},
-    network::{AttachmentApi, Networks},
+};
+use swarm_host::{
     session::{EpochGuard, HintListener, QuestionHandlers, Session, SessionState, TlsDialer},
     streams::{calls::serve_calls, manager_dialer::ManagerDialer},
-    worker::{WorkerConfig, WorkerHandle},
 };
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use swarm_network::{AttachmentApi, Networks};
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{Generation, NodeConfig, history::HistoryMarks, questions::DataPathPresence};
-use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager};
+use swarm_tasks::{
+    images::ImageRpc,
+    logs::LogReader,
+    worker::{WorkerConfig, WorkerHandle},
+};
+use swarm_types::{Backoff, NodeDescription, NodeId, RemoteManager, error_chain::chain};
 use tokio::{
     sync::{mpsc, watch},
     time::sleep,
@@ -82,7 +85,12 @@ impl SessionRunner {
             local_manager_addrs: self.local_manager_addrs.clone(),
             managers: self.managers.clone(),
         };
-        let logs = LogReader::new(&self.host, dialer.clone(), worker.clone());
+        let logs = LogReader::new(
+            Arc::clone(&self.host.executor),
+            self.host.log_archive.clone(),
+            dialer.clone(),
+            worker.clone(),
+        );
         let _image_sharing = self
             .host
             .images

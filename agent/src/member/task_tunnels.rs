@@ -1,21 +1,21 @@
 //! Leads each connection to the socket of a task to the manager that holds this node's session. The
 //! agent parses none of its bytes.
 
-use crate::{
-    backend::ByteStream,
-    session::SessionState,
-    streams::manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
-    task_sockets::{TaskConnection, TaskSockets},
-};
 use futures_util::TryStreamExt as _;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use std::{io, sync::Arc, time::Duration};
+use swarm_backend::ByteStream;
+use swarm_host::{
+    session::SessionState,
+    streams::manager_dialer::{ChunkBody, ManagerDialer, chunk_body},
+};
 use swarm_protocol::paths;
 use swarm_rpc::{
     ConnectOptions, Connection, RpcError,
     node_stream::{QUEUED_CHUNKS_MAX, node_stream},
 };
+use swarm_tasks::task_sockets::{TaskConnection, TaskSockets};
 use swarm_types::TaskId;
 use tokio::{
     io::{AsyncWriteExt as _, copy},

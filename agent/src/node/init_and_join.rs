@@ -5,27 +5,28 @@ use super::{
     node_loop::{INIT_TIMEOUT, InitAttempt, NodeLoop, PendingRequest, State},
 };
 use crate::{
-    chain,
     host_context::HostContext,
+    member::{Member, RunningManager, manager_command},
+    paths::wipe,
+};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use swarm_host::{
     identity::{
         bootstrap, host_name,
         interfaces::interfaces,
         record::{NodeRecord, Phase, RecordFile},
         request::{InitPlan, JoinPlan, plan_init, plan_join},
     },
-    member::{Member, RunningManager, manager_command},
     membership::{InitError, JoinError},
-    network::host_network::observe_host_subnets,
-    paths::wipe,
     supervisor::{StartMode, StopMode},
 };
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use swarm_network::host_network::observe_host_subnets;
 use swarm_pki::{CertStore, StoredIdentity};
 use swarm_protocol::{CLUSTER_PORT, InitFile, ManagerStatus};
-use swarm_types::{InitRequest, JoinRequest, NodeId};
+use swarm_types::{InitRequest, JoinRequest, NodeId, error_chain::chain};
 use tokio::{
     io::AsyncWriteExt as _,
     net::UnixListener,

@@ -1,16 +1,14 @@
 //! Takes this host out of its swarm, from any state.
 
 use super::node_loop::{NodeLoop, PendingRequest, State};
-use crate::{
-    chain,
-    host_context::HostContext,
+use crate::{host_context::HostContext, member::open_worker, paths::wipe};
+use std::time::Duration;
+use swarm_host::{
     identity::record::{NodeRecord, Phase, RecordFile},
-    member::open_worker,
     membership::{InitError, JoinError, LeaveError, ManagerView},
-    paths::wipe,
     supervisor::{self, ManagerCounts, StopMode},
 };
-use std::time::Duration;
+use swarm_types::error_chain::chain;
 use tokio::time::{Instant, timeout};
 
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,16 +5,17 @@
 //! survives restarts of both processes until the next reboot.
 
 use crate::{
-    chain,
     host_context::HostContext,
-    identity::{interfaces::interfaces, record::NodeRecord, relocation},
     member::{RunningManager, host_of, start_manager},
+};
+use std::time::Duration;
+use swarm_host::{
+    identity::{interfaces::interfaces, record::NodeRecord, relocation},
     membership::{ManagerView, NodeView},
     supervisor::{ManagerState, StopMode},
 };
-use std::time::Duration;
 use swarm_pki::{CertStore, StoreError, StoredIdentity};
-use swarm_types::{LocalNodeState, NodeId};
+use swarm_types::{LocalNodeState, NodeId, error_chain::chain};
 use tokio::time::sleep;
 
 /// An unlocked manager provides the seal at once, but its state changes only when a quorum is

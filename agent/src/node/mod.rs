@@ -13,15 +13,15 @@ pub use startup::NodeStartError;
 
 use super::paths::Paths;
 use crate::host_context::HostContext;
-use crate::{
+use node_loop::{Command, NodeLoop, STOPPING};
+use std::time::Duration;
+use swarm_host::{
     membership::{
         InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView,
         UnlockError,
     },
     supervisor,
 };
-use node_loop::{Command, NodeLoop, STOPPING};
-use std::time::Duration;
 use swarm_protocol::ManagerStatus;
 use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId};
 use tokio::{

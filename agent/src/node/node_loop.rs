@@ -3,14 +3,16 @@
 use super::locked::LockedMember;
 use crate::{
     host_context::HostContext,
-    identity::record::NodeRecord,
     member::{LoopExit, Member, RunningManager},
+};
+use futures_util::future::OptionFuture;
+use std::time::Duration;
+use swarm_host::{
+    identity::record::NodeRecord,
     membership::{InitError, JoinError, LeaveError, ManagerView, NodeView},
     supervisor::{ManagerState, StopMode},
     watch_ext::send_if_changed,
 };
-use futures_util::future::OptionFuture;
-use std::time::Duration;
 use swarm_types::{InitRequest, JoinRequest, LocalNodeState, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -231,7 +233,7 @@ impl NodeLoop {
                     }
                     ManagerState::Starting if init.deadline <= Instant::now() => {
                         // A manager that only lacks CPU time or waits for its disk gets more time.
-                        let manager = crate::supervisor::MANAGER
+                        let manager = swarm_host::supervisor::MANAGER
                             .find_lock_holder(&self.host.paths.manager_lock);
                         if let PendingRequest::Init { until, .. } = &mut self.pending
                             && manager.is_some_and(|manager| {

@@ -2,20 +2,22 @@
 
 use super::{leave::remove_task_files, locked::LockedMember, node_loop::State};
 use crate::{
-    chain,
     host_context::HostContext,
+    member::{Member, stop_orphaned_manager},
+    paths::wipe,
+};
+use std::{sync::Arc, time::Duration};
+use swarm_host::{
     identity::{
         manager_requests,
         record::{NodeRecord, RecordError, RecordFile, StoredMembership, recover_membership},
         role_of,
     },
-    member::{Member, stop_orphaned_manager},
-    paths::wipe,
-    supervisor, worker,
+    supervisor,
 };
-use std::{sync::Arc, time::Duration};
 use swarm_pki::{CertStore, LiveIdentity, StoreError, StoredIdentity};
-use swarm_types::{NodeId, Role};
+use swarm_tasks::worker;
+use swarm_types::{NodeId, Role, error_chain::chain};
 use tokio::time::{Instant, timeout};
 
 const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -175,7 +177,7 @@ async fn leave_raft(record: &NodeRecord, stored: Option<StoredIdentity>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::record::Phase;
+    use swarm_host::identity::record::Phase;
 
     #[test]
     fn a_failed_save_does_not_stop_the_start() {

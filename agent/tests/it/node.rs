@@ -1,12 +1,6 @@
 //! Tests init, join, leave and crash recovery of the agent process.
 
-use crate::support::{
-    agent::{AgentFixture, free_port, run_fake_manager},
-    cluster::FakeCluster,
-    engine::FakeDockerd,
-    raw::{call, message},
-    until,
-};
+use crate::fixture::{AgentFixture, free_port, run_fake_manager};
 use nix::sys::signal::Signal;
 use std::{
     os::unix::{
@@ -15,6 +9,12 @@ use std::{
         process::CommandExt as _,
     },
     process::{Command, Stdio},
+};
+use swarm_agent_peers::{
+    cluster::FakeCluster,
+    engine::FakeDockerd,
+    raw::{call, message},
+    until,
 };
 use swarm_pki::{CertStore, WrappingKey, tmpfs};
 use swarm_protocol::{Call as _, calls};
@@ -206,7 +206,7 @@ async fn a_crash_in_the_middle_of_an_init_leaves_a_host_without_a_swarm() {
     fixture.start().await;
     let socket = fixture.socket.clone();
     let hanging = tokio::spawn(async move {
-        crate::support::raw::call(&socket, "POST", "/swarm/init", &init_body()).await
+        swarm_agent_peers::raw::call(&socket, "POST", "/swarm/init", &init_body()).await
     });
     until("a manager", || {
         !fixture.managers().is_empty() && fixture.state.join("certificates/swarm-node.crt").exists()
@@ -283,7 +283,7 @@ async fn promotion_starts_a_manager_and_demotion_ends_it() {
     let socket = fixture.socket.clone();
     let body = join_body(&cluster, &shared.worker_token);
     let joining = tokio::spawn(async move {
-        crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await
+        swarm_agent_peers::raw::call(&socket, "POST", "/swarm/join", &body).await
     });
     let mut peer = cluster.session().await;
     peer.welcome().await;
@@ -373,7 +373,7 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
     let socket = fixture.socket.clone();
     let hanging = body.clone();
     let hanging = tokio::spawn(async move {
-        crate::support::raw::call(&socket, "POST", "/swarm/join", &hanging).await
+        swarm_agent_peers::raw::call(&socket, "POST", "/swarm/join", &hanging).await
     });
     until("a request for a certificate", || {
         shared.requests().iter().any(|call| call.contains(calls::IssueCertificate::PATH))
@@ -412,7 +412,7 @@ async fn a_leave_interrupts_a_join() {
     let socket = fixture.socket.clone();
     let leaving = body.clone();
     let joining = tokio::spawn(async move {
-        crate::support::raw::call(&socket, "POST", "/swarm/join", &leaving).await
+        swarm_agent_peers::raw::call(&socket, "POST", "/swarm/join", &leaving).await
     });
     until("a request for a certificate", || {
         shared.requests().iter().any(|call| call.contains(calls::IssueCertificate::PATH))
@@ -436,7 +436,7 @@ async fn a_removed_node_reports_an_error_until_it_leaves() {
     let socket = fixture.socket.clone();
     let body = join_body(&cluster, &shared.worker_token);
     let joining = tokio::spawn(async move {
-        crate::support::raw::call(&socket, "POST", "/swarm/join", &body).await
+        swarm_agent_peers::raw::call(&socket, "POST", "/swarm/join", &body).await
     });
     let mut peer = cluster.session().await;
     peer.welcome().await;
@@ -510,7 +510,7 @@ async fn systemd_is_notified() {
     fixture.start_with(&[("NOTIFY_SOCKET", &path), ("WATCHDOG_USEC", "200000")]).await;
     let next = async || {
         let mut buffer = [0; 256];
-        let length = crate::support::with_timeout("a notification", notified.recv(&mut buffer))
+        let length = swarm_agent_peers::with_timeout("a notification", notified.recv(&mut buffer))
             .await
             .expect("receives");
         String::from_utf8_lossy(&buffer[..length]).trim().to_owned()
@@ -533,8 +533,7 @@ async fn a_socket_activated_driver_socket_is_served() {
     let mut fixture = AgentFixture::new();
     let plugins = fixture.dir.path().join("plugins");
     std::fs::create_dir(&plugins).expect("a directory");
-    let socket =
-        plugins.join(format!("{}.sock", swarm_agent::network::driver_name(&fixture.state)));
+    let socket = plugins.join(format!("{}.sock", swarm_network::driver_name(&fixture.state)));
     let listener = UnixListener::bind(&socket).expect("a socket");
     let requests = tokio::spawn(async move { call(&socket, "POST", "/Plugin.Activate", "").await });
     fixture.start_on(listener).await;

@@ -1,7 +1,7 @@
 //! A worker without actors and without an engine: each task is in its desired state at once.
 
 use std::{collections::BTreeMap, sync::Mutex, time::SystemTime};
-use swarm_agent::session::TaskWorker;
+use swarm_host::session::TaskWorker;
 use swarm_protocol::{AgentView, Assignment, Generation, StatusReport};
 use swarm_types::{ContainerStatus, TaskId, TaskState, TaskStatus, Timestamp};
 use tokio::sync::watch;

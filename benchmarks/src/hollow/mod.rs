@@ -17,15 +17,17 @@ use crate::managers::{Managers, NodeIdentity, admit_with};
 use anyhow::{Context, Result, ensure};
 use instant_worker::InstantWorker;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
-use swarm_agent::{
-    executor::fake::FakeEngine,
+use swarm_host::{
     identity::manager_requests,
-    network::NetworkConfig,
     session::{QuestionHandlers, Session, SessionState, TaskWorker, TlsDialer},
-    worker::{WorkerConfig, WorkerHandle},
 };
+use swarm_network::NetworkConfig;
 use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::Generation;
+use swarm_tasks::{
+    executor::fake::FakeEngine,
+    worker::{WorkerConfig, WorkerHandle},
+};
 use swarm_types::{NodeDescription, Platform, Resources};
 use synthetic_host::{ObservedWorker, SyntheticHost};
 use tokio::{

@@ -7,7 +7,7 @@ use std::{
     future::{pending, ready},
     sync::{Arc, Mutex},
 };
-use swarm_agent::session::{NetworkInspector, TaskWorker, UsageSource};
+use swarm_host::session::{NetworkInspector, TaskWorker, UsageSource};
 use swarm_protocol::{
     Assignment, DiagnoseRequest, Generation, StatusReport,
     usage::{DiskUsage, NamedVolume, ResourceUsage, UsageReport, UsageSelection, VolumeList},

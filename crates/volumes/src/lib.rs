@@ -23,7 +23,7 @@
 //!   times do not reveal every write (`copy/stamp.rs`).
 //! - A container is in the journal (`node/backups/freeze_journal.rs`) before a backup pauses it, so
 //!   the freeze ends after any crash. The agent ignores the health checks that overlap it
-//!   (`agent/src/executor/docker/frozen_health.rs`).
+//!   (`agent/tasks/src/executor/docker/frozen_health.rs`).
 //!
 //! # Where to look
 //!

@@ -25,7 +25,7 @@ const DISCARD_BYTES_MAX: usize = 512 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A header that this type reads also needs a place in `agent/src/gateway/backends/manager.rs`.
+/// A header that this type reads also needs a place in `agent/gateway/src/backends/manager.rs`.
 #[derive(Clone)]
 pub struct ApiRequest {
     /// The `{id}` segment of the path: an id, a name or an id prefix. Empty if the path has none.

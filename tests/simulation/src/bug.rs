@@ -8,13 +8,14 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use swarm_agent::{session::TaskWorker, worker::WorkerHandle};
+use swarm_host::session::TaskWorker;
 use swarm_protocol::{
     AssignedTask, Assignment, FrameDecoder, FromAgent, Generation, StatusReport,
     history::HistoryMarks,
 };
 use swarm_state::{Batch, Change, Object, Task};
 use swarm_store::{Log, LogFuture, Peer, ProposeError, ReadError, Store};
+use swarm_tasks::worker::WorkerHandle;
 use swarm_types::{Actor, TaskState, Version, claims::CopyReport};
 use tokio::sync::watch;
 

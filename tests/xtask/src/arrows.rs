@@ -76,7 +76,7 @@ const ONLY: &[(&str, &[&str])] = &[
     ("instant-acme", &["swarm-acme"]),
     ("jsonwebtoken", &["swarm-oidc"]),
     ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),
-    ("sled", &["swarm-raftlog", "swarm-agent"]),
+    ("sled", &["swarm-raftlog", "swarm-tasks"]),
 ];
 
 #[derive(Debug, Default)]

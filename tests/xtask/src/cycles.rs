@@ -51,7 +51,7 @@ pub(crate) fn check(modules: &Modules<'_>) -> Vec<String> {
     violations
 }
 
-/// Returns `agent/src/network` for `agent/src/network/driver/state`, and `None` for the root of a
+/// Returns `agent/src/member` for `agent/src/member/session_runner`, and `None` for the root of a
 /// crate.
 fn top_level_module(name: &str) -> Option<&str> {
     let start = name.find("/src/")? + "/src/".len();

@@ -1,10 +1,10 @@
-//! Checks that only `agent/src/helpers/` detaches a process or runs the agent's program again.
+//! Checks that only `agent/host/src/helpers/` detaches a process or runs the agent's program again.
 //!
 //! The clean-up and the doctor would not know a process that another module starts in this way.
 
 use crate::source::RustFile;
 
-const OWNER: &str = "agent/src/helpers/";
+const OWNER: &str = "agent/host/src/helpers/";
 /// The code that runs in the agent's process.
 const CHECKED: [&str; 2] = ["agent/", "crates/volumes/"];
 const RESERVED_TOKENS: [&str; 3] = ["setsid", "process_group", "\"/proc/self/exe\""];
@@ -35,7 +35,7 @@ mod tests {
         let code = r#"Command::new("/proc/self/exe").process_group(0)"#;
         let count_violations = |path| check(&[RustFile::parse(path, code).unwrap()]).len();
 
-        assert_eq!(count_violations("agent/src/network/dns.rs"), 2);
-        assert_eq!(count_violations("agent/src/helpers/command.rs"), 0);
+        assert_eq!(count_violations("agent/network/src/dns.rs"), 2);
+        assert_eq!(count_violations("agent/host/src/helpers/command.rs"), 0);
     }
 }

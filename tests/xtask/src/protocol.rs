@@ -121,7 +121,7 @@ const ERROR_NAMES: &[&str] =
     &["err", "error", "failure", "message", "problem", "reason", "refusal"];
 /// Files that name a path of the Engine API which is spelled like one of ours.
 const ENGINE_API_PATHS: &[(&str, &str)] = &[
-    ("agent/src/gateway/routes.rs", "/session/**"),
+    ("agent/gateway/src/routes.rs", "/session/**"),
     ("agent/engine/src/requests/build.rs", "/session"),
     ("manager/api/src/tests/port/route_table.rs", "/logs"),
 ];

@@ -194,14 +194,14 @@ async fn anonymous_volumes_go_with_their_container() {
 async fn the_host_is_described() {
     let testbed = super::fixture::start_host();
     let host = testbed.host(1).docker_url();
-    let executor = swarm_agent::executor::DockerExecutor::connect(
+    let executor = swarm_tasks::executor::DockerExecutor::connect(
         &host,
         "none",
         std::path::Path::new("/nonexistent"),
     )
     .expect("a good address");
     let got =
-        swarm_agent::executor::Executor::describe(&executor).await.expect("the engine responds");
+        swarm_tasks::executor::Executor::describe(&executor).await.expect("the engine responds");
     assert_eq!(
         (got.platform.os.as_str(), got.platform.architecture.as_str()),
         ("linux", std::env::consts::ARCH)

@@ -6,15 +6,15 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_agent::{
-    executor::DockerExecutor,
-    worker::{WorkerConfig, WorkerHandle},
-};
 use swarm_engine::{
     ContainerListing, Engine,
     models::{ContainerInspectResponse, ContainerSummary},
 };
 use swarm_protocol::{AssignedTask, Assignment, Generation, PayloadDelta, SharedSpec};
+use swarm_tasks::{
+    executor::DockerExecutor,
+    worker::{WorkerConfig, WorkerHandle},
+};
 use swarm_testkit::{BUSYBOX, Testbed};
 use swarm_types::{
     ContainerSpec, EndpointSpec, NodeId, PortConfig, SpecId, TaskId, TaskSpec, TaskState,

@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use swarm_agent::network::NetworkConfig;
+use swarm_network::NetworkConfig;
 use swarm_protocol::NetworkEndpoint;
 use swarm_types::TaskId;
 use tokio::{sync::watch, task::JoinSet};

@@ -18,21 +18,21 @@ use std::{
     },
     time::Duration,
 };
-use swarm_agent::{
-    executor::{ContainerId, Executor},
-    network::NetworkConfig,
-    session::{
-        Dialer, QuestionHandlers, Session, SessionState, SessionStream, UsageSource,
-        machine::SessionEnd,
-    },
-    worker::{WorkerConfig, WorkerHandle},
+use swarm_host::session::{
+    Dialer, QuestionHandlers, Session, SessionState, SessionStream, UsageSource,
+    machine::SessionEnd,
 };
+use swarm_network::NetworkConfig;
 use swarm_pki::StateIndex;
 use swarm_protocol::{
     Generation, NodeConfig,
     history::HistoryMarks,
     paths,
     usage::{ResourceUsage, UsageReport, UsageSelection, VolumeList},
+};
+use swarm_tasks::{
+    executor::{ContainerId, Executor},
+    worker::{WorkerConfig, WorkerHandle},
 };
 use swarm_types::{NodeDescription, NodeDevice, Platform, RemoteManager, Resources, Role};
 use tokio::sync::{mpsc, watch};

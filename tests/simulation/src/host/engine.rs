@@ -11,11 +11,11 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_agent::executor::{
+use swarm_network::NetworkConfig;
+use swarm_tasks::executor::{
     ContainerEventKind, CopyObservation, Health, LocalData as _, Phase, ProbeOutcome,
     fake::{FakeEngine, Hooks, Operation},
 };
-use swarm_agent::network::NetworkConfig;
 use swarm_types::{ContainerSpec, MountType, NetworkId, PortProtocol, TaskId};
 use tokio::sync::watch;
 

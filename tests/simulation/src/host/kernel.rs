@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use swarm_agent::network::NetworkConfig;
+use swarm_network::NetworkConfig;
 use swarm_protocol::{Generation, NetworkView};
 use swarm_types::{ServiceId, TaskId};
 use tokio::sync::watch;

@@ -13,12 +13,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, atomic::AtomicU64},
     time::Duration,
 };
-use swarm_agent::executor::LocalData as _;
 use swarm_nodes::streams::{
     backups::{RestoreOrder, VolumeRestorer},
     volumes::orders::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
 };
 use swarm_state::{CopyState, State};
+use swarm_tasks::executor::LocalData as _;
 use swarm_types::{NodeId, TaskId, access::MountScope, claims::is_bind_path, volumes::MovePhase};
 
 /// On each node this volume has the option `o=bind`, so its files are those of a folder of the

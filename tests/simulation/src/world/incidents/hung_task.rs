@@ -8,7 +8,7 @@ use crate::world::{
 use crate::{net::Connector, topology::addr};
 use serde_json::json;
 use std::time::Duration;
-use swarm_agent::executor::{Health, ProbeOutcome};
+use swarm_tasks::executor::{Health, ProbeOutcome};
 use swarm_types::TaskId;
 
 const SERVICE: &str = "hung";

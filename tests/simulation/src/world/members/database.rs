@@ -10,7 +10,7 @@ use crate::{
     world::World,
 };
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
-use swarm_agent::executor::{Health, ProbeOutcome};
+use swarm_tasks::executor::{Health, ProbeOutcome};
 use swarm_types::TaskId;
 
 const LEASE: Duration = Duration::from_secs(1);

@@ -1,9 +1,0 @@
-//! Byte streams to other agents, and the dedicated connections to managers that carry streams, logs
-//! and images.
-//!
-//! Invariants:
-//! - A stream between agents marks its own end, because the docker CLI takes a closed connection
-//!   for a successful exec.
-
-pub(crate) mod calls;
-pub(crate) mod manager_dialer;
