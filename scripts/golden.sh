@@ -1,9 +1,9 @@
 #!/bin/sh
 # Records the stored bytes of a release in tests/golden/VERSION, from a cluster of one manager and one worker.
-# It also lists the formats of the release in tests/golden/formats.txt.
+# It also records a target of backups, and lists the formats of the release in tests/golden/formats.txt.
 # usage: golden.sh VERSION
 #
-# Run it once per release, after `make build`. It needs jq and openssl. SWARM_BIN_DIR selects another build directory.
+# Run it once per release, after `make build`. It needs jq, openssl and python3. SWARM_BIN_DIR selects another build directory.
 set -eu
 cd "$(dirname "$0")/.."
 destination=tests/golden/${1:?usage: golden.sh VERSION}
@@ -241,6 +241,7 @@ swarm backup --passphrase-file "$out/passphrase" "$out/backup"
 date +%s >"$out/recorded-at"
 chmod -R a+rX "$out"
 chown -R --reference=tests "$out"
+sh scripts/golden-repositories.sh "$1"
 mv "$out" "$destination"
 "$bin/xtask" list-formats >tests/golden/formats.txt
 sed -i '/^#/!d' tests/golden/format-changes.txt

@@ -18,12 +18,7 @@ pub struct GoldenSet {
 impl GoldenSet {
     /// Returns the sets of all releases. Fails if there is none.
     pub fn all() -> Result<Vec<Self>> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden");
-        let dirs =
-            fs::read_dir(&root)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
-        let sets: Vec<_> = dirs.map(|dir| Self { dir }).collect();
-        ensure!(!sets.is_empty(), "{} has no release", root.display());
-        Ok(sets)
+        Ok(list_releases("")?.into_iter().map(|dir| Self { dir }).collect())
     }
 
     #[must_use]
@@ -119,6 +114,23 @@ impl GoldenSet {
         }
         Ok(())
     }
+}
+
+/// Returns the directories of the releases in a folder of `tests/golden`. Fails if there is none.
+pub(crate) fn list_releases(folder: &str) -> Result<Vec<PathBuf>> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(folder);
+
+    let mut releases = Vec::new();
+    for entry in fs::read_dir(&root)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(|first: char| first.is_ascii_digit()) {
+            releases.push(entry.path());
+        }
+    }
+
+    ensure!(!releases.is_empty(), "{} has no release", root.display());
+    releases.sort();
+    Ok(releases)
 }
 
 fn into_list(value: Value) -> Vec<Value> {
