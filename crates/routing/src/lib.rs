@@ -31,7 +31,6 @@
 //! - The proxy's settings add the entry points (`compile/entry_points.rs`) and middlewares without
 //!   a service. `cli/src/route/import` derives them from Traefik's files, and
 //!   `manager/api/src/routes/import.rs` stores them with the certificates in one batch.
-//! - `route_encoding.rs` decodes the routes of the last release.
 
 mod go_syntax;
 mod meter;
@@ -43,7 +42,6 @@ mod spelling;
 
 pub mod middleware;
 mod route;
-mod route_encoding;
 mod route_spec;
 
 mod compile;

@@ -1,12 +1,11 @@
 //! Defines a route as the managers send it to the proxies.
 
-use crate::{middleware::Middleware, route_encoding::RouteExtension, rule::Rule};
+use crate::{middleware::Middleware, rule::Rule};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use swarm_types::{ServiceId, status_text::PortRefusal};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
 pub struct Route {
     /// Unique in the cluster, and stable while the labels stay. It names the route in metrics and
     /// logs.
@@ -45,9 +44,6 @@ pub struct Route {
     /// Set in the routes of the web UI, which have no backends and belong to no stored service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managers: Option<ManagerPorts>,
-    /// Set only in the encoding of release 0.2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) extension: Option<Box<RouteExtension>>,
 }
 
 /// The API ports of the managers.

@@ -60,7 +60,7 @@ pub(super) fn rank_implied_route(mut route: Route, own_steps: &[&Middleware]) ->
     Some(route)
 }
 
-/// Warns while the settings are those of 0.1, unless the service has its own router for HTTPS.
+/// Warns while the settings name no default, unless the service has its own router for HTTPS.
 pub(super) fn check_default_entry_points(
     service: &LabeledService<'_>,
     settings: &EntryPoints,

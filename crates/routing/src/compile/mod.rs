@@ -234,7 +234,6 @@ impl<'a> Resolver<'a> {
             sticky_cookie: pool.options.sticky_cookie,
             closed,
             managers: None,
-            extension: None,
         };
 
         if router.implied_kind != Some(kind) || route.closed.is_some() {

@@ -49,7 +49,6 @@ impl RouteSet {
             sticky_cookie: None,
             closed: None,
             managers: Some(managers.clone()),
-            extension: None,
         };
 
         let middlewares = vec![redirect_to_https(proxy, true)];

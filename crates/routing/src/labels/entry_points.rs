@@ -98,7 +98,7 @@ pub(super) fn find_implied_kind(
     settings: &EntryPoints,
 ) -> Option<RouteKind> {
     let redirects = settings.redirect != HttpsRedirect::Off;
-    // A redirect would otherwise lead the routers of an upgraded swarm to a 404.
+    // Without a default, a redirect would otherwise lead to a 404.
     let serves_both =
         settings.default.map_or(redirects, |default| default == DefaultEntryPoints::Both);
 

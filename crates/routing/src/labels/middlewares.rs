@@ -68,7 +68,7 @@ const READERS: &[(&str, Reader)] = &[
 /// Unsupported types that a route can work without.
 const SKIPPED_TYPES: &[&str] =
     &["retry", "circuitbreaker", "inflightreq", "contenttype", "grpcweb"];
-/// Release 0.1 skips these types, so a mistake in them must not close a stored route.
+/// A route can work without these types, so a mistake in them does not close it.
 const OPTIONAL_TYPES: &[&str] = &["errors", "buffering"];
 /// Unsupported types that may guard a route.
 const CLOSING_TYPES: &[&str] = &["digestauth", "plugin", "passtlsclientcert", "encodedcharacters"];

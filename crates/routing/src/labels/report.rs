@@ -53,8 +53,8 @@ impl Report {
         result
     }
 
-    /// Turns the errors of `read` into warnings. Release 0.1 has stored such labels unchecked, and
-    /// an error would close their routes.
+    /// Turns the errors of `read` into warnings, because an error would close all routes of the
+    /// service.
     pub(crate) fn demote_errors<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let mut own = Self::default();
         let result = read(&mut own);

@@ -1,7 +1,6 @@
 //! Conflicts and references between services.
 
 use crate::cluster::{Cluster, id, routed, service};
-use swarm_routing::{Middleware, Route};
 use swarm_types::STACK_LABEL;
 
 #[test]
@@ -113,31 +112,4 @@ fn forwardauth_takes_an_alias_only_from_its_own_stack_or_network() {
     assert_eq!(resolve("sso.example.com", &[]), Some(None));
     assert_eq!(resolve("auth", &[("blog", "n")]), None);
     assert_eq!(resolve("auth", &[("blog", "network-of-app"), ("wiki", "network-of-app")]), None);
-}
-
-#[test]
-fn a_route_of_the_last_release_gets_the_values_of_its_extension() {
-    #[derive(serde::Serialize)]
-    struct ReleasedRoute {
-        #[serde(flatten)]
-        plain: Route,
-        extension: Extension,
-    }
-    #[derive(serde::Serialize)]
-    struct Extension {
-        closed: Option<String>,
-        middlewares: Vec<(usize, Middleware)>,
-    }
-
-    let labels = "r.a.middlewares=e,g,b; m.e.errors.status=403; m.e.errors.service=a; m.g.ipallowlist.sourcerange=::1; \
-                  m.b.buffering.maxrequestbodybytes=1; s.a.server.scheme=https";
-    let route = Cluster::new(&[routed("a", "Host(`a.test`)", labels)]).set.routes.remove(0);
-    let mut plain = route.clone();
-    let middlewares = vec![(0, plain.middlewares.remove(0)), (2, plain.middlewares.remove(1))];
-    plain.closed = Some("the node's release has no TLS to tasks".to_owned());
-    let released = ReleasedRoute { plain, extension: Extension { closed: None, middlewares } };
-
-    for encoded in [rmp_serde::to_vec_named(&released), rmp_serde::to_vec_named(&route)] {
-        assert_eq!(rmp_serde::from_slice::<Route>(&encoded.unwrap()).unwrap(), route);
-    }
 }
