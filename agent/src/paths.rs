@@ -56,7 +56,7 @@ impl Paths {
     pub(crate) fn new(state_dir: &Path) -> Self {
         let state_dir = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.to_owned());
         Self {
-            lock: state_dir.join(swarm_network::AGENT_LOCK),
+            lock: state_dir.join("agent.lock"),
             worker: state_dir.join("worker"),
             files: state_dir.join("files"),
             task_sockets: state_dir.join("task-sockets"),

@@ -73,8 +73,6 @@ pub struct Dataplane {
     forwarded: BTreeSet<Family>,
     /// The host has no objects of the routing mesh.
     mesh_is_clear: bool,
-    /// The main table has none of the routes of 0.1.0.
-    is_main_table_restored: bool,
     tunnel: Option<Tunnel>,
     userspace_tunnel: UserspaceTunnel,
 }
@@ -98,7 +96,6 @@ impl Dataplane {
             forwarding: HostForwarding::default(),
             forwarded: BTreeSet::new(),
             mesh_is_clear: false,
-            is_main_table_restored: false,
             tunnel: None,
             userspace_tunnel,
         }
@@ -715,16 +712,7 @@ impl Dataplane {
             }
 
             if is_up {
-                guarded = self.load_mesh(desired, mesh, &ports, ingress, report);
-            }
-        }
-
-        // The old routes carry the traffic until the rules mark it.
-        if !self.is_main_table_restored && guarded == self.uplinks {
-            let restored = self.host.enter(|| mesh::restore_main_table(self.prefix));
-            self.is_main_table_restored = restored.is_ok();
-            if let Err(error) = restored {
-                report.warnings.push(chain("routing mesh", &error));
+                self.load_mesh(desired, mesh, &ports, ingress, report);
             }
         }
     }

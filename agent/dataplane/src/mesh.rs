@@ -227,21 +227,15 @@ pub(crate) fn without_host_addresses(mesh: &Mesh) -> Result<Mesh, Error> {
     Ok(mesh.filter_backends(|task| !addresses.iter().any(|(_, address)| address.addr() == *task)))
 }
 
-/// The routes of an agent of 0.1 stay in the kernel of a host that has skipped release 0.2.
-pub(crate) fn restore_main_table(prefix: Prefix) -> Result<(), Error> {
-    Kernel::with_connection(async |kernel| mesh_routes::restore_main_table(kernel, prefix).await)
-}
-
 /// Removes the uplink, the mesh device and their rules. Every step runs regardless of the others,
 /// because a killed agent may have left any subset.
 pub(crate) fn remove_uplink(prefix: Prefix) -> Result<(), Vec<Error>> {
     let names = [prefix.uplink(), prefix.mesh_device()];
-    let mut results = vec![restore_main_table(prefix)];
 
     // Remove the devices first: they must never be up without their rules.
     let delete =
         |name| Kernel::with_connection(async |kernel| kernel.delete_link_named(name).await);
-    results.extend(names.iter().map(|name| delete(name)));
+    let mut results = Vec::from_iter(names.iter().map(|name| delete(name)));
 
     let families = [Some(Family::V4), has_ipv6().then_some(Family::V6)];
     for family in families.into_iter().flatten() {

@@ -63,7 +63,7 @@ mod tunnel_process;
 pub use avoidance::AvoidedPeers;
 pub use config::{MemberConfig, NetworkConfig};
 pub use dataplane_loop::NetworkStatus;
-pub use dns::standby::{AGENT_LOCK, DNS_STANDBY};
+pub use dns::standby::DNS_STANDBY;
 pub use driver::standby::DRIVER_STANDBY;
 pub use engine_network_gc::{EngineNetworks, ObservedNetwork, ObservedNetworks};
 pub use host_ports::assign_host_ports;
@@ -252,11 +252,9 @@ pub fn is_driver_name(name: &str) -> bool {
 
 impl Networks {
     /// Creates the handle and its loops without changing any network. `plugin_dir` is dockerd's
-    /// plugin directory, and `tunnel_port` is the UDP port for WireGuard. `has_run_before` means
-    /// that another agent has used `state_dir`.
+    /// plugin directory, and `tunnel_port` is the UDP port for WireGuard.
     pub fn new(
         state_dir: &Path,
-        has_run_before: bool,
         plugin_dir: &Path,
         proxy_bin: &Path,
         tunnel_port: u16,
@@ -282,8 +280,8 @@ impl Networks {
 
         // The data plane, the bridges with IPv6 and the doctor share one record of who has turned
         // forwarding on.
-        let forwarding = host_network::open_forwarding(prefix, state_dir, has_run_before)
-            .map_err(NetworkError::Forwarding)?;
+        let forwarding =
+            HostForwarding::open(prefix, Path::new("/")).map_err(NetworkError::Forwarding)?;
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir))
             .with_port_record(state_dir.join(PORT_RECORD))
             .with_forwarding(forwarding.clone());

@@ -30,7 +30,7 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
         return Ok(());
     }
 
-    let lock = StateLock::acquire(&paths.lock)?;
+    let _lock = StateLock::acquire(&paths.lock)?;
     with_runtime(async {
         // The manager stops first, so that it does not react to the removals.
         stop_orphaned_manager(config, &paths).await;
@@ -39,7 +39,7 @@ pub fn clean_up(config: &Config) -> Result<(), DaemonError> {
         let log_archive = LogArchive::new(paths.kept_logs.clone());
         let engine = Engine::new(config.docker_host.clone());
         let (executor, networks, network_loops) =
-            prepare_containers(config, &engine, &paths, &lock, inherited, None, log_archive)?;
+            prepare_containers(config, &engine, &paths, inherited, None, log_archive)?;
 
         let removal = async {
             let mut errors = Vec::new();

@@ -35,14 +35,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct StateLock {
     _file: Flock<File>,
-    /// An earlier agent has used the state directory.
-    pub(super) has_predecessor: bool,
 }
 
 impl StateLock {
     pub(super) fn acquire(path: &Path) -> Result<Self, LockError> {
         let failed = |source| LockError::Io { path: path.to_owned(), source };
-        let has_predecessor = path.exists();
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -82,7 +79,7 @@ impl StateLock {
             );
         }
 
-        Ok(Self { _file: file, has_predecessor })
+        Ok(Self { _file: file })
     }
 }
 

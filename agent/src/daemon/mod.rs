@@ -108,7 +108,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let paths = Paths::new(&config.state_dir);
     let state_dir = |source| DaemonError::StateDir { path: config.state_dir.clone(), source };
     create_state_dir(&config.state_dir).map_err(state_dir)?;
-    let lock = StateLock::acquire(&paths.lock)?;
+    let _lock = StateLock::acquire(&paths.lock)?;
 
     let mut inherited = InheritedSockets::from_environment().await;
     let listeners = bind(&config, &mut inherited).await?;
@@ -132,7 +132,6 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
         &config,
         &engine,
         &paths,
-        &lock,
         inherited,
         Some(images.clone()),
         log_archive.clone(),
@@ -262,7 +261,6 @@ fn prepare_containers(
     config: &Config,
     engine: &Engine,
     paths: &Paths,
-    lock: &StateLock,
     mut inherited: InheritedSockets,
     images: Option<Images>,
     log_archive: LogArchive,
@@ -282,7 +280,6 @@ fn prepare_containers(
     let engine_networks = Arc::clone(&executor) as Arc<dyn EngineNetworks>;
     let (networks, network_loops) = Networks::new(
         &paths.state_dir,
-        lock.has_predecessor,
         &config.plugin_dir,
         &config.proxy_bin,
         config.encrypted_port,

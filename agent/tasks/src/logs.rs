@@ -129,8 +129,7 @@ impl LogReader {
         let mut connection =
             self.dialer.connect(&subscription.manager, ConnectOptions::AGENT).await?;
         let (frames_tx, frames_rx) = mpsc::channel::<Bytes>(SEND_QUEUE);
-        // A manager of 0.2 requests no search without the flag.
-        let path = format!("{}?id={}&can_search=true", paths::LOGS, subscription.id);
+        let path = format!("{}?id={}", paths::LOGS, subscription.id);
         let mut commands = connection
             .send(Method::POST, &path, headers::MSGPACK, chunk_body(frames_rx))
             .await?

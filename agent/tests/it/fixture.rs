@@ -204,7 +204,7 @@ impl AgentFixture {
 
     /// Lists the state directory, except the files that describe the host and no membership.
     pub(crate) fn leftover_files(&self) -> Vec<String> {
-        const OF_HOST: [&str; 3] = ["agent.lock", "forwarding-recorded", "manager.log"];
+        const OF_HOST: [&str; 2] = ["agent.lock", "manager.log"];
 
         let entries = fs::read_dir(&self.state).expect("a state directory");
         let names = entries

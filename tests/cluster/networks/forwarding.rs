@@ -155,7 +155,7 @@ fn the_doctor_asks(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(1);
     boot_agent(cluster)?;
     host.start_dockerd()?;
-    // 0.2.0 had no chain and no record.
+    // The chain and the record are lost while the agent is stopped.
     cluster.agent(1).stop()?;
     host.sh("rm -f /run/sw*.forwarding; for table in iptables ip6tables; do $table -D FORWARD -j SWARM-NO-ROUTING; \
              $table -F SWARM-NO-ROUTING; $table -X SWARM-NO-ROUTING; done")?;

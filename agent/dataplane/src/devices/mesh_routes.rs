@@ -5,17 +5,17 @@
 //! `netfilter::mesh_marks` has marked. Another one selects it if the host has no way to the subnet,
 //! because the kernel needs some route for a reply and for `rp_filter`.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
-use netlink_packet_route::route::{RouteProtocol, RouteScope};
+use netlink_packet_route::route::RouteProtocol;
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use nix::libc;
-use rtnetlink::{RouteMessageBuilder, RuleMessageBuilder};
+use rtnetlink::RuleMessageBuilder;
 
 use crate::desired::{Family, Network};
 use crate::devices::kernel::{Kernel, address_family, ignore};
-use crate::devices::routes::{MainRoute, Value, match_any, observe_main_routes};
+use crate::devices::routes::{MainRoute, Value, observe_main_routes};
 use crate::error::Error;
 use crate::names::{Prefix, TO_TASK_MARK};
 use crate::report::Report;
@@ -42,7 +42,7 @@ pub(crate) async fn ensure_rules(
     let first = own.first().map_or(u32::MAX, priority_of).min(first_other - 1);
 
     // A route that rejects the subnet ends the lookup, so the fallback must precede the main table.
-    let (_, routes) = observe_routes(kernel, prefix).await?;
+    let routes = observe_main_routes(kernel).await?;
     let is_rejected = ingress.subnets(family).all(|subnet| is_null_routed(subnet.range, &routes));
     let fallback = if is_rejected { PRIORITY_BEFORE_MAIN } else { PRIORITY_AFTER_MAIN };
 
@@ -91,22 +91,6 @@ fn is_null_routed(subnet: IpNet, routes: &[MainRoute]) -> bool {
     deciding.all(|route| route.value == Value::Unreachable)
 }
 
-/// Returns the routes of 0.1.0 in the main table, and those of the host.
-async fn observe_routes(
-    kernel: &Kernel,
-    prefix: Prefix,
-) -> Result<(Vec<MainRoute>, Vec<MainRoute>), Error> {
-    let links = kernel.links().await?;
-    let devices =
-        [prefix.uplink(), prefix.mesh_device()].map(|name| links.get(&name).map(|link| link.index));
-
-    let is_own = |route: &MainRoute| match route.value {
-        Value::Via(_, device) => devices.contains(&Some(device)),
-        _ => false,
-    };
-    Ok(observe_main_routes(kernel).await?.into_iter().partition(is_own))
-}
-
 pub(crate) async fn remove_rules(
     kernel: &Kernel,
     prefix: Prefix,
@@ -145,43 +129,6 @@ async fn delete_rules(
     for rule in rules {
         ignore(kernel.handle.rule().del(rule).execute().await, libc::ENOENT)
             .map_err(Error::netlink("remove a policy rule"))?;
-    }
-    Ok(())
-}
-
-/// Removes the routes that 0.1.0 put into the main table. If one has replaced the route of an
-/// interface, restores that.
-pub(crate) async fn restore_main_table(kernel: &Kernel, prefix: Prefix) -> Result<(), Error> {
-    let links = kernel.links().await?;
-    let mut addresses = kernel.addresses().await?;
-    addresses.retain(|(device, _)| links.values().any(|link| link.index == *device && link.up));
-
-    let (own, others) = observe_routes(kernel, prefix).await?;
-    for route in own {
-        let is_only_route = others.iter().all(|other| other.destination != route.destination);
-        let interface = addresses.iter().find(|(_, address)| address.trunc() == route.destination);
-
-        let result = match interface {
-            // The route has replaced that of an interface in the same subnet.
-            Some((device, IpNet::V4(address))) if is_only_route && address.prefix_len() < 32 => {
-                let connected = RouteMessageBuilder::<Ipv4Addr>::new_static()
-                    .destination_prefix(address.network(), address.prefix_len())
-                    .output_interface(*device)
-                    .pref_source(address.addr())
-                    .protocol(RouteProtocol::Kernel)
-                    .scope(RouteScope::Link);
-                kernel.handle.route().replace(connected.build()).execute().await
-            }
-            _ => {
-                let mut message = route.message();
-                match_any(&mut message);
-                ignore(kernel.handle.route().del(message).execute().await, libc::ESRCH)
-            }
-        };
-        result.map_err(Error::netlink(format!(
-            "remove the route to {} from the main table",
-            route.destination
-        )))?;
     }
     Ok(())
 }

@@ -202,15 +202,6 @@ pub(crate) struct MainRoute {
     pub(crate) value: Value,
 }
 
-impl MainRoute {
-    pub(crate) fn message(&self) -> RouteMessage {
-        route(
-            Key::Route(MAIN, self.destination.network(), self.destination.prefix_len()),
-            self.value,
-        )
-    }
-}
-
 pub(crate) async fn observe_main_routes(kernel: &Kernel) -> Result<Vec<MainRoute>, Error> {
     let mut routes = Vec::new();
     for family in [Family::V4, Family::V6] {

@@ -105,10 +105,7 @@ pub struct UnexplainedForwarding {
 impl HostForwarding {
     /// Continues the record of this boot. `root` is the root of the host's file system. Changes
     /// nothing in the kernel.
-    ///
-    /// `follows_old_release` means that the previous agent of this host kept no record, as 0.2.0
-    /// did. That agent may have turned forwarding on, so the host does not count as a router.
-    pub fn open(prefix: Prefix, root: &Path, follows_old_release: bool) -> Result<Self, Error> {
+    pub fn open(prefix: Prefix, root: &Path) -> Result<Self, Error> {
         // The removal of the package deletes the agent's own directory in /run, and a later
         // installation still needs the record.
         let files = HostFiles {
@@ -119,9 +116,9 @@ impl HostForwarding {
             return Ok(Self { files: Some(files), claims: Arc::new(Mutex::new(claims)) });
         }
 
-        // After a rollback to 0.2.0 and a reboot, only the uplink tells of the old release.
-        let has_unrecorded_agent =
-            follows_old_release || if_nametoindex(prefix.uplink().as_str()).is_ok();
+        // An uplink without a record means that the record is lost. An agent may have turned
+        // forwarding on, so the host does not count as a router.
+        let has_unrecorded_agent = if_nametoindex(prefix.uplink().as_str()).is_ok();
         let forwarding = Self { files: Some(files), claims: Arc::default() };
         for family in [Family::V4, Family::V6] {
             if has_unrecorded_agent && sysctls::is_on(family)? {

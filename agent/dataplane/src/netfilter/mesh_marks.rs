@@ -4,8 +4,7 @@
 //! An address in the ingress subnet may also belong to a machine that the host reaches. Only two
 //! kinds of packets go to a task: those of a connection that was DNATed into the subnet, and the
 //! replies to a client in the subnet. A connection mark names the exceptions, in which that server
-//! or client is *foreign*. So a host without an overlap gets no connection marks, and the
-//! connections of 0.1.0 continue.
+//! or client is *foreign*. So a host without an overlap gets no connection marks.
 
 use crate::desired::Family;
 use crate::names::{

@@ -44,12 +44,10 @@ impl Site {
     }
 
     /// Replaces the agent. The new one has run no pass yet.
-    fn start_agent(&mut self, follows_old_release: bool) -> HostForwarding {
+    fn start_agent(&mut self) -> HostForwarding {
         let forwarding = self
             .host
-            .enter(|| {
-                HostForwarding::open(self.bed.prefix(1), self.root.path(), follows_old_release)
-            })
+            .enter(|| HostForwarding::open(self.bed.prefix(1), self.root.path()))
             .expect("a readable kernel");
         self.bed.planes[0] =
             self.bed.plane(1, self.host.clone()).with_forwarding(forwarding.clone());
@@ -119,14 +117,14 @@ fn dual_stack_mesh() -> DesiredState {
 #[ignore = "needs root"]
 fn the_drop_outlasts_a_flush_a_restart_and_a_leave() {
     let mut site = Site::new();
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
     assert_eq!(site.routes(), CLOSED);
     assert_eq!(site.run_pass(), Report::default());
 
     sh(&site.host, "nft flush ruleset");
     assert_eq!(site.routes(), OPEN);
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
     assert_eq!(site.routes(), CLOSED);
 
@@ -163,9 +161,9 @@ fn a_router_stays_one() {
     let mut site = Site::new();
     site.turn_forwarding_on();
 
-    let forwarding = site.start_agent(false);
+    let forwarding = site.start_agent();
     site.run_pass();
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
 
     assert_eq!(site.routes(), OPEN);
@@ -178,9 +176,9 @@ fn a_device_that_routed_on_its_own_goes_on() {
     let mut site = Site::new();
     sh(&site.host, "sysctl --quiet net.ipv4.conf.neighbour.forwarding=1");
 
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
 
     assert_eq!(site.routes(), [true, false]);
@@ -196,7 +194,7 @@ fn a_device_that_routed_on_its_own_goes_on() {
 #[ignore = "needs root"]
 fn a_rule_or_a_setting_makes_a_router_later() {
     let mut site = Site::new();
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
 
     site.iptables("-A FORWARD -i neighbour -j ACCEPT");
@@ -215,7 +213,7 @@ fn the_agent_takes_over_when_a_flush_takes_the_policy_of_the_engine() {
     let mut site = Site::new();
     site.turn_forwarding_on();
     site.iptables("-P FORWARD DROP");
-    site.start_agent(false);
+    site.start_agent();
     site.run_pass();
 
     sh(&site.host, "nft flush ruleset");
@@ -226,12 +224,12 @@ fn the_agent_takes_over_when_a_flush_takes_the_policy_of_the_engine() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_forwarding_of_an_old_release_waits_for_an_answer() {
+fn the_forwarding_of_an_agent_without_a_record_waits_for_an_answer() {
     let mut site = Site::new();
     site.turn_forwarding_on();
-    // The old agent has left its swarm, and the first new one stops before a pass.
-    site.start_agent(true);
-    let forwarding = site.start_agent(false);
+    // This agent creates the uplink, and keeps no record.
+    site.run_pass();
+    let forwarding = site.start_agent();
     site.bed.planes[0].maintain_forwarding().unwrap();
     assert_eq!(site.routes(), OPEN);
 
@@ -282,7 +280,7 @@ fn guests_reach_the_outside_and_a_bridge_goes_on_switching() {
 #[ignore = "needs root"]
 fn ipv6_is_forwarded_for_a_bridge_of_the_agent_behind_the_drop() {
     let mut site = Site::new();
-    let forwarding = site.start_agent(false);
+    let forwarding = site.start_agent();
 
     site.host.enter(|| forwarding.prepare_ipv6_bridge()).unwrap();
 

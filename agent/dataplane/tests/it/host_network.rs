@@ -121,33 +121,6 @@ fn the_host_keeps_a_lan_in_the_ingress_subnet() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_upgrade_returns_the_lan_and_keeps_the_connections_of_tasks() {
-    let mut bed = Testbed::new();
-    add_overlapping_lan(&mut bed);
-    let host = bed.pin("h1");
-    let other = bed.pin("h2");
-    ensure(&mut bed, &published());
-    let routes = sh(&host, ROUTES);
-    let table = bed.prefix(1).mesh_table();
-    // 0.1.0 had its routes in the main table.
-    sh(
-        &host,
-        &format!(
-            "ip route replace $(ip route show table {table} | cut -d ' ' -f 1-5); ip route flush table {table}; ip rule flush table {table}"
-        ),
-    );
-    let task = task(&mut bed);
-    let [client, server] = connect(&other, &task, (HOST, 8080));
-    let [application, database] = connect(&task, &other, (OTHER_HOST, 80));
-    bed.planes[0] = bed.plane(1, host.clone());
-    assert_eq!(bed.planes[0].ensure(&published()).errors, Vec::<String>::new());
-    assert_eq!(sh(&host, ROUTES), routes);
-    expect_delivery(&client, &server);
-    expect_delivery(&database, &application);
-}
-
-#[test]
-#[ignore = "needs root"]
 fn an_icmp_error_from_the_overlapping_lan_does_not_capture_the_flow_of_a_task() {
     let mut bed = Testbed::new();
     let neighbour = add_overlapping_lan(&mut bed);

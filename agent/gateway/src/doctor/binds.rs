@@ -1,6 +1,6 @@
 //! Warns of the granted binds whose path another party than root can replace. The node still starts
-//! the tasks if that party is a container or the grant is of release 0.2, so only this check reveals
-//! it.
+//! the tasks if that party is a container or the grant is not among the protected binds, so only
+//! this check reveals it.
 
 use std::{collections::BTreeSet, path::Path};
 use swarm_network::NetworkConfig;

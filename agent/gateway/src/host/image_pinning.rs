@@ -253,7 +253,7 @@ impl ImagePinning {
         if !is_named {
             return Ok(None);
         }
-        // A node of 0.2.0 describes too little.
+        // A backup describes too little.
         let Some(exposed_ports) = copy.exposed_ports.clone() else { return Ok(None) };
 
         let mut image = NodeImage {

@@ -1,7 +1,6 @@
 //! The requests on port 2377 with which a node joins, renews its certificate and leaves.
 
 use bytes::Bytes;
-use http::StatusCode;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
 use swarm_protocol::{
@@ -69,11 +68,7 @@ pub async fn check_history(
         return Ok(());
     }
 
-    match connection.call::<calls::CheckHistory>(history).await {
-        // A manager of 0.2.0 lacks the call. It may be the original after a downgrade.
-        Err(RpcError::Status { status: StatusCode::NOT_FOUND, .. }) => Ok(()),
-        checked => checked,
-    }
+    connection.call::<calls::CheckHistory>(history).await
 }
 
 /// Connects for [`check_history`] alone. The certificate lets the doctor of a copy name this node.

@@ -1,8 +1,8 @@
 //! A process that answers the DNS queries of containers from the last tables while the agent is
 //! stopped.
 //!
-//! It runs as long as its marker file exists. The next agent locks that file at its start, and
-//! removes it when it serves DNS itself.
+//! It runs as long as its marker file exists. The next agent removes that file when it serves DNS
+//! itself.
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
@@ -30,8 +30,6 @@ pub const DNS_STANDBY: Helper = Helper {
     locator: Locator::StateDirArgument,
 };
 
-/// The file in the state directory that a running agent holds locked.
-pub const AGENT_LOCK: &str = "agent.lock";
 const MARKER: &str = "dns-standby.lock";
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The standby finishes its open queries during these checks.
@@ -41,7 +39,8 @@ const CHECKS_BEFORE_EXIT: u32 = 3;
 #[derive(Debug)]
 pub(crate) struct DnsStandby {
     state_dir: PathBuf,
-    /// The marker of the previous agent's standby.
+    /// The marker of the previous agent's standby. A standby of the previous release exits early
+    /// unless it is locked.
     inherited: Mutex<Option<Flock<File>>>,
 }
 
@@ -67,8 +66,7 @@ impl DnsStandby {
         }
 
         self.dismiss();
-        // The lock must last as long as that of the state directory.
-        std::mem::forget(lock(File::create(self.state_dir.join(MARKER))?)?);
+        File::create(self.state_dir.join(MARKER))?;
 
         let mut command = DNS_STANDBY.command();
         command.arg(&self.state_dir).stdout(Stdio::null()).stderr(Stdio::null());
@@ -79,8 +77,7 @@ impl DnsStandby {
 /// Runs the standby. Fails unless an agent started it.
 fn run(arguments: &[OsString]) -> Result<(), HelperError> {
     let [state_dir] = arguments else { return Err(HelperError::Arguments) };
-    let state_dir = Path::new(state_dir);
-    let marker = File::open(state_dir.join(MARKER))?;
+    let marker = File::open(Path::new(state_dir).join(MARKER))?;
 
     block_on(async {
         let server = Server::new(RESOLV_CONF.into());
@@ -90,11 +87,7 @@ fn run(arguments: &[OsString]) -> Result<(), HelperError> {
         let mut checks = 0;
         while checks < CHECKS_BEFORE_EXIT {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            // A host that has skipped 0.2 may go back to 0.1, whose agent knows no marker and needs
-            // the ports for itself.
-            let has_older_agent =
-                is_locked(&state_dir.join(AGENT_LOCK)) && !is_locked(&state_dir.join(MARKER));
-            let is_dismissed = has_older_agent || marker.metadata()?.nlink() == 0;
+            let is_dismissed = marker.metadata()?.nlink() == 0;
             checks = if is_dismissed { checks + 1 } else { 0 };
         }
         Ok(())
@@ -103,8 +96,4 @@ fn run(arguments: &[OsString]) -> Result<(), HelperError> {
 
 fn lock(file: File) -> io::Result<Flock<File>> {
     Flock::lock(file, FlockArg::LockShared).map_err(|(_, errno)| errno.into())
-}
-
-fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
 }

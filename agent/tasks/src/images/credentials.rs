@@ -75,7 +75,7 @@ impl RegistryAccess<'_> {
         }
     }
 
-    /// Returns only `first` if the manager is away, or runs 0.2.0.
+    /// Returns only `first` if the manager is away.
     async fn list_stored(
         &self,
         first: Result<Arc<RegistryAuth>, String>,

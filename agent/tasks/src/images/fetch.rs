@@ -129,8 +129,7 @@ impl Images {
         let _turn = transfer.turn.lock().await;
 
         let search = self.managers()?.find(&request).await?;
-        // A manager of 0.1 still accepts this agent. It ignores the service, and would offer the
-        // copies of other stacks.
+        // A restricted task takes only a copy that it can verify against a record.
         if search.sources.is_empty()
             || (kind == SearchKind::ForRestrictedTask && search.recorded_configs.is_empty())
         {
