@@ -65,8 +65,8 @@ pub struct RoutedCanary {
 pub enum Readiness {
     /// The task is running, healthy and desired to run.
     InService,
-    /// Stands for a hold of [`HOLD_MAX`], because release 0.2.0 lacks [`ProxyConfig::holds`].
-    Expected,
+    /// A manager of the previous release sends the alias while the service has a hold.
+    #[serde(alias = "Expected")]
     OutOfService,
 }
 
@@ -220,4 +220,16 @@ pub struct RequestCount {
     pub requests: u64,
     /// Responses with a status from 500 to 599.
     pub errors: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expected_task_of_the_previous_release_is_out_of_service() {
+        let encoded = rmp_serde::to_vec("Expected").unwrap();
+
+        assert_eq!(rmp_serde::from_slice::<Readiness>(&encoded).unwrap(), Readiness::OutOfService);
+    }
 }

@@ -45,12 +45,9 @@ struct Entries {
     draining: Vec<(Arc<Task>, Instant)>,
 }
 
+#[derive(Default)]
 struct ServiceTasks {
     in_service: Vec<Arc<Task>>,
-    expected: BTreeSet<TaskId>,
-    listed_count: usize,
-    /// The end of the wait for `expected`.
-    hold_until: Instant,
     turn: AtomicUsize,
 }
 
@@ -156,9 +153,7 @@ impl TaskTable {
             let now = Instant::now();
             let mut entries = self.entries.write();
             entries.draining.retain(|(_, deadline)| now < *deadline);
-            entries
-                .services
-                .retain(|_, service| service.listed_count > 0 || now < service.hold_until);
+            entries.services.retain(|_, service| !service.in_service.is_empty());
         }
     }
 
@@ -243,12 +238,7 @@ impl TaskTable {
 
 impl Entries {
     fn is_holding(&self, id: ServiceId, now: Instant) -> bool {
-        match (self.hold_ends.get(&id), self.services.get(&id)) {
-            (Some(end), _) => now < *end,
-            // A manager of 0.2.0 sends no holds.
-            (None, Some(service)) => !service.expected.is_empty() && now < service.hold_until,
-            (None, None) => false,
-        }
+        self.hold_ends.get(&id).is_some_and(|end| now < *end)
     }
 
     /// Returns the split and the tasks in service, if one of them is a canary task. Both versions
@@ -266,20 +256,9 @@ impl Entries {
     }
 
     fn insert(&mut self, id: TaskId, task: Arc<RoutedTask>, now: Instant) {
-        let service = self.services.entry(task.service).or_insert_with(|| ServiceTasks {
-            in_service: Vec::new(),
-            expected: BTreeSet::new(),
-            listed_count: 0,
-            // This process may have started during an update.
-            hold_until: now + HOLD_MAX,
-            turn: AtomicUsize::new(0),
-        });
-
-        service.listed_count += 1;
-        match task.readiness {
-            Readiness::InService => service.in_service.push(Arc::new(Task::new(id, &task, now))),
-            Readiness::Expected => service.expected.extend([id]),
-            Readiness::OutOfService => {}
+        if task.readiness == Readiness::InService {
+            let service = self.services.entry(task.service).or_default();
+            service.in_service.push(Arc::new(Task::new(id, &task, now)));
         }
         self.listed.insert(id, task);
     }
@@ -291,13 +270,9 @@ impl Entries {
             return;
         };
 
-        service.listed_count -= 1;
-        service.expected.remove(&id);
-
         if let Some(index) = service.in_service.iter().position(|task| task.id == id) {
             let task = service.in_service.swap_remove(index);
             task.retire();
-            service.hold_until = now + HOLD_MAX;
             self.draining.push((task, now + DRAIN_MAX));
         }
     }

@@ -3,7 +3,7 @@
 use crate::peers::*;
 use socket2::{SockFilter, SockRef};
 use std::time::{Duration, Instant};
-use swarm_protocol::proxy::Readiness;
+use swarm_protocol::proxy::{HOLD_MAX, Readiness};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Makes the kernel drop all segments for the socket, as if its host were off.
@@ -84,13 +84,14 @@ async fn a_request_waits_only_for_an_expected_task_and_until_it_listens() {
     proxy.set_task(0, 1, Readiness::OutOfService);
     proxy.apply().await;
     assert_has(&fetch(&proxy, GET).await, &["503 Service Unavailable", "text/plain"]);
-    proxy.set_task(0, 2, Readiness::Expected);
+    proxy.config.holds.insert(swarm_types::ServiceId::from_random([0; 16]), HOLD_MAX);
     proxy.apply().await;
     let mut client = Peer::send(&proxy, POST).await;
     let mut assert_is_held = async || {
         assert!(tokio::time::timeout(Duration::from_millis(200), client.0.read_u8()).await.is_err())
     };
     assert_is_held().await;
+    proxy.config.holds.clear();
     proxy.set_task(0, 2, Readiness::InService);
     proxy.apply().await;
     assert_is_held().await;

@@ -155,13 +155,8 @@ impl ProxyTable {
             ServiceGap::Stalled => HOLD_MAX,
             ServiceGap::Restart => RESTART_HOLD,
         });
-        if self.config.holds.get(&id) == limit.as_ref() {
-            return;
-        }
-
-        patch_map(&mut self.config.holds, [(id, limit)]);
-        for task in state.tasks_of_service(id) {
-            self.update_task(state, task.id);
+        if self.config.holds.get(&id) != limit.as_ref() {
+            patch_map(&mut self.config.holds, [(id, limit)]);
         }
     }
 
@@ -194,8 +189,6 @@ impl ProxyTable {
 
         let readiness = if super::members::is_backend(state, task) {
             Readiness::InService
-        } else if self.config.holds.get(&service).is_some_and(|limit| *limit >= HOLD_MAX) {
-            Readiness::Expected
         } else {
             Readiness::OutOfService
         };
