@@ -95,8 +95,6 @@ deploy_first_project() {
 		    ports: ["8081:80"]
 		    environment: {EDITION: first}
 		    volumes: ["data:/www/named", "./files:/www/bind", "/www/anonymous"]
-		    # Release 0.2.0 saves a bind only with this label.
-		    deploy: {labels: {swarm.backup.include: /www/bind}}
 		  cache:
 		    image: cache:1
 		    command: /busybox httpd -f -h /www
@@ -209,7 +207,6 @@ mix_releases() {
 	upgrade_hosts
 }
 
-# The new release adds its labels to the project, and takes over the anonymous volumes.
 deploy_unchanged_stacks() {
 	deploy_project
 	deploy_blog
@@ -285,8 +282,7 @@ check_disaster_restore() {
 
 	same "the target of the old release has all services" "$(list_services 4)" "$services"
 	check_rows "$work/saved_rows"
-	# Release 0.2.0 has saved no anonymous volume.
-	expect "the project has its volume and its bind on another host" has_notes 8081/named 8081/bind
+	expect "the project has its volumes and its bind on another host" has_notes 8081/named 8081/bind 8081/anonymous
 	expect "the stack of the deployer has its volume" on 4 'swarm service exec blog_app /busybox ls /posts/first'
 	expect "the route serves under its certificate" fetch_route 4
 }

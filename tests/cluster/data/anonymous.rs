@@ -19,7 +19,7 @@ pub(super) fn the_volume_of_an_image_stays_with_its_slot(cluster: &Cluster) -> R
         stack.deploy(&json!({"services": {"old": old, "new": new}}).to_string(), "--compose")?.ok()
     };
 
-    // The labels give `old` a container like those of release 0.2.0.
+    // The labels give `old` a container whose anonymous volumes end with it.
     let mut service = constrain(idle_service(), "node.role==worker");
     service["image"] = json!(IMAGE);
     service["volumes"] = json!([]);

@@ -190,9 +190,6 @@ fn agents_replace_their_managers(cluster: &Cluster) -> Result<()> {
     // Each call of the doctor waits for the paused manager. The nodes with a session there must not
     // count as down meanwhile.
     swarm_stdout(cluster, "update --dispatcher-heartbeat 30s")?;
-    // Under a leader of 0.2.0, a node keeps its old deadline until its next session or digest.
-    (1..=HOSTS).rev().try_for_each(|number| cluster.agent(number).restart())?;
-    wait_for_cluster(cluster)?;
     // A package manager renames the new program over the old one.
     let program = cluster.testbed().dir().join(NEW_BUILD).join("swarm-manager");
     fs::copy(&program, program.with_extension("new"))?;
