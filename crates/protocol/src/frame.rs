@@ -230,8 +230,8 @@ mod tests {
     fn only_adjacent_protocol_versions_are_compatible() {
         let own = crate::PROTOCOL_VERSION;
         assert_eq!(
-            [0, 1, own, own + 1, own + 2].map(crate::is_compatible_protocol),
-            [false, false, true, true, false]
+            [own - 2, own - 1, own, own + 1, own + 2].map(crate::is_compatible_protocol),
+            [false, true, true, true, false]
         );
     }
 }

@@ -211,7 +211,7 @@ pub struct ImageCopy {
     /// for an image that no registry knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest_digest: Option<String>,
-    /// The lowest TCP ports of its `EXPOSE`. `None` from a node of 0.2.0.
+    /// The lowest TCP ports of its `EXPOSE`. `None` for an image in a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposed_ports: Option<BTreeSet<u16>>,
 }

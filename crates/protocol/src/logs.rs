@@ -94,7 +94,6 @@ pub struct KeptLog {
     pub service_name: String,
     /// Zero for a global task.
     pub slot: u64,
-    /// Also `None` for a container that an agent of 0.1 has created.
     pub stack: Option<String>,
 }
 

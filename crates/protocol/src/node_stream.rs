@@ -52,8 +52,6 @@ pub struct StreamCallRelay {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CallDelivery {
     NoSession,
-    /// The agent is of a release without streams.
-    Unsupported,
     /// The configuration of the agent forbids remote access.
     Forbidden,
     Sent,

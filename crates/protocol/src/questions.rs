@@ -19,7 +19,7 @@
 //!    `.with::<Uptime, _>(|()| async { read_uptime() })`.
 //!
 //! A manager then calls `nodes.ask::<Uptime>(Selection::All, &())`. A node counts as silent if its
-//! agent lacks the handler, or if its agent or the manager of its session is of release 0.2.0.
+//! agent lacks the handler.
 
 use crate::CodecError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

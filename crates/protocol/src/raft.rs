@@ -68,13 +68,13 @@ pub struct MemberStatus {
     /// Whether the clocks of the other managers contradict this member's clock.
     #[serde(default)]
     pub has_clock_fault: bool,
-    /// The member's version, such as `0.1.0`. The leader's version gate reads it.
+    /// The member's full version. The leader's version gate reads it.
     #[serde(default)]
     pub version: String,
     /// Whether the member is about to restart for an upgrade.
     #[serde(default)]
     pub is_restarting: bool,
-    /// Random for each start of the manager, so it tells a member from its copy. Zero from 0.2.0.
+    /// Random for each start of the manager, so it tells a member from its copy.
     #[serde(default)]
     pub instance: u64,
 }

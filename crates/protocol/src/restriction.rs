@@ -33,7 +33,7 @@ pub struct Restriction {
     /// The host paths that any restricted stack may write to, and that may contain the source of
     /// one of the task's binds.
     pub writable_binds: BTreeSet<String>,
-    /// The paths that the stack was granted since release 0.3.
+    /// The granted paths for which [`Self::protects_bind`] holds.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub protected_binds: BTreeSet<String>,
 }

@@ -19,9 +19,18 @@ impl Release {
 
     pub const V0_3: Self = Self::new(0, 3);
 
+    /// The first release with `stack deploy --compose`.
+    pub const COMPOSE: Self = Self::V0_2;
+
+    /// The first release with `swarm update --encrypt=on`.
+    pub const DATA_PATH_ENCRYPTION: Self = Self::V0_2;
+
+    /// The first release with the settings of the proxy's entry points and middlewares.
+    pub const ENTRY_POINTS: Self = Self::V0_2;
+
     /// The oldest release whose managers may join, and whose agents get a session. The files of all
     /// releases stay readable.
-    pub const OLDEST_PEER: Self = Self::V0_2;
+    pub const OLDEST_PEER: Self = Self::V0_3;
 
     pub const CURRENT: Self = match (
         u32::from_str_radix(env!("CARGO_PKG_VERSION_MAJOR"), 10),

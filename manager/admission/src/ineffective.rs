@@ -13,9 +13,8 @@ use swarm_types::{
     NetworkId, NetworkSpec, OPTION_ENCRYPTED, OPTION_MTU, OPTION_PRESERVE_CLIENT_IP,
     OPTION_VXLAN_IDS, ServiceSpec, SwarmSpec,
     autoscale::{AUTOSCALE_LABEL, is_external_switch},
-    hooks::PRE_STOP_LABEL,
     host_access::HostOption,
-    members::{PRIMARY_LABEL, UnhealthyPolicy},
+    members::PRIMARY_LABEL,
     sidecar::SIDECAR_LABEL,
     validate::complete_swarm,
 };
@@ -136,11 +135,6 @@ pub fn service_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         }
     }
 
-    // The dispatcher sets this flag for each agent before 0.3.
-    if state.nodes().any(|node| node.api.description.engine.ignores_slot_volumes) {
-        warnings.extend(old_agent_warning(&spec.labels));
-    }
-
     let Some(container) = &spec.task_template.container_spec else { return warnings };
     warnings.extend(matching(CONTAINER, container));
 
@@ -199,24 +193,6 @@ fn affinity_warnings(state: &State, spec: &ServiceSpec) -> impl Iterator<Item = 
             "a swarm.placement label names the service {name}, which does not exist {scope} yet"
         )
     })
-}
-
-/// The version gate covers only the managers. An agent of 0.2.0 runs no probe and no hook, and stops
-/// an unhealthy task.
-fn old_agent_warning(labels: &Labels) -> Option<String> {
-    let mut ignored = vec![PRIMARY_LABEL, PRE_STOP_LABEL];
-    ignored.retain(|label| labels.contains_key(*label));
-    if UnhealthyPolicy::from_labels(labels) == UnhealthyPolicy::Keep {
-        ignored.push("swarm.unhealthy=keep");
-    }
-    if ignored.is_empty() {
-        return None;
-    }
-
-    Some(format!(
-        "some nodes run a release before 0.3, which ignores {}; run `swarm host upgrade`",
-        ignored.join(" and ")
-    ))
 }
 
 /// Names the near misses of our labels, and the malformed labels that an earlier release has
@@ -351,18 +327,6 @@ mod tests {
         assert!(warnings[1].ends_with("network blue: foo"), "{warnings:?}");
         network.driver_configuration.name = "macvlan".to_owned();
         assert!(attachment_warnings(&network, &attachment).is_empty());
-    }
-
-    #[test]
-    fn an_old_agent_ignores_the_probe_but_not_the_quorum() {
-        let warn = |name: &str, value: &str| {
-            old_agent_warning(&Labels::from_iter([(name.to_owned(), value.to_owned())]))
-        };
-
-        assert!(warn(PRIMARY_LABEL, "cmd:true").is_some_and(|text| text.contains(PRIMARY_LABEL)));
-        assert!(warn("swarm.unhealthy", "keep").is_some());
-        assert_eq!(warn("swarm.unhealthy", "replace"), None);
-        assert_eq!(warn("swarm.quorum", "majority"), None);
     }
 
     #[test]

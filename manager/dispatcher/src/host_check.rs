@@ -2,7 +2,10 @@
 //! front of its loop, because it waits for agents. `leader/host_choice.rs` decides.
 
 use crate::{
-    leader::host_choice::{Candidate, HostDecision, Suspicion},
+    leader::{
+        describe_outdated_agent,
+        host_choice::{Candidate, HostDecision, Suspicion},
+    },
     now, questions,
     shared::DispatcherState,
 };
@@ -35,7 +38,12 @@ pub(crate) async fn check_and_handle(
 ) -> LeaderResponse {
     match &message {
         LeaderMessage::Register {
-            node_id, description, addr, data_path_addr, standing, ..
+            node_id,
+            description,
+            addr,
+            data_path_addr,
+            standing: Some(standing),
+            ..
         } => {
             let node_id = *node_id;
             let candidate = Candidate {
@@ -44,6 +52,13 @@ pub(crate) async fn check_and_handle(
                 standing: *standing,
             };
             Box::pin(register(shared, node_id, candidate, message)).await
+        }
+        // An older manager has accepted an agent that is too old for this leader.
+        LeaderMessage::Register { standing: None, .. } => {
+            match shared.leader.handle(message).await {
+                LeaderResponse::Done => LeaderResponse::Failed(describe_outdated_agent()),
+                failure => failure,
+            }
         }
         LeaderMessage::NodeLeft { node_id } => {
             if Box::pin(is_leave_of_copy(shared, *node_id)).await {
@@ -110,13 +125,11 @@ async fn register(
         HostDecision::Postpone => {
             return LeaderResponse::Failed(describe_refusal(&node, &candidate.address));
         }
-        HostDecision::Refuse => return refuse(shared, &node, candidate).await,
+        HostDecision::Refuse => return refuse(&node, &candidate.address),
     }
 
     match shared.leader.handle(registration).await {
-        LeaderResponse::Done if candidate.standing.is_some() => {
-            LeaderResponse::Registered { moves: candidate.count_moves(&node) }
-        }
+        LeaderResponse::Done => LeaderResponse::Registered { moves: candidate.count_moves(&node) },
         response => response,
     }
 }
@@ -132,7 +145,7 @@ async fn has_other_host(shared: &DispatcherState, node: &Node, candidate: &Candi
         return true;
     }
 
-    if has_data_path.is_none() && candidate.standing == Some(HostStanding::Started) {
+    if has_data_path.is_none() && candidate.standing == HostStanding::Started {
         // The node of a host that has moved must not go down meanwhile.
         let grace = shared.timing.grace(&shared.store.state());
         wait_for_reconnects(shared, node, NEW_LEADER_WAIT_MAX.min(grace)).await;
@@ -173,22 +186,12 @@ async fn wait_for_reconnects(shared: &DispatcherState, node: &Node, head_start: 
     }
 }
 
-async fn refuse(shared: &DispatcherState, node: &Node, candidate: Candidate) -> LeaderResponse {
+/// The agent's own notice lists the copy. An attempt that an agent has abandoned thus lists none.
+fn refuse(node: &Node, address: &HostAddress) -> LeaderResponse {
     let node_id = node.id();
-    let address = candidate.address;
-    let reason = describe_refusal(node, &address);
     tracing::warn!(%node_id, %address, "refused a second host with the identity of a node");
 
-    // The agent's own notice lists it. An attempt that an agent has abandoned thus lists no copy.
-    if candidate.standing.is_some() {
-        return LeaderResponse::Refused(CloseReason::SecondHost(reason));
-    }
-
-    // An agent of 0.2.0 sends no notices. Its retries keep it listed instead.
-    match shared.leader.handle(LeaderMessage::CopyNotice { node_id, address }).await {
-        LeaderResponse::Done => LeaderResponse::Failed(reason),
-        failure => failure,
-    }
+    LeaderResponse::Refused(CloseReason::SecondHost(describe_refusal(node, address)))
 }
 
 /// Asks the node's sessions on all managers. Only a silent session or manager takes `time_limit`.

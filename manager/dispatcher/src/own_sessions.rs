@@ -34,13 +34,9 @@ impl OwnSessions for Dispatcher {
         let mut elsewhere = nodes.to_vec();
         elsewhere.retain(|node| match sessions.get(node) {
             Some(entry) => {
-                // An agent without log support could not decode the message.
-                if entry.services.has_logs {
-                    // A full queue means a slow agent. The caller retries.
-                    let _ = entry
-                        .calls_tx
-                        .try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
-                }
+                // A full queue means a slow agent. The caller retries.
+                let _ =
+                    entry.calls_tx.try_send(Box::new(FromManager::ReadLogs(subscription.clone())));
                 false
             }
             None => true,
@@ -52,21 +48,14 @@ impl OwnSessions for Dispatcher {
         let sessions = self.shared.sessions.lock().expect("the lock is not poisoned");
         let Some(session) = sessions.get(&node) else { return CallDelivery::NoSession };
 
-        let services = session.services;
-        let is_allowed = if call.image.is_some() {
-            services.has_images.then_some(true)
-        } else {
-            services.remote_access
-        };
-        match is_allowed {
-            None => CallDelivery::Unsupported,
-            Some(false) => CallDelivery::Forbidden,
-            Some(true) => {
-                // A full queue means a slow agent. The caller retries.
-                let _ = session.calls_tx.try_send(Box::new(FromManager::OpenStream(call)));
-                CallDelivery::Sent
-            }
+        // An agent shares its images even if it forbids remote access.
+        if call.image.is_none() && !session.services.remote_access {
+            return CallDelivery::Forbidden;
         }
+
+        // A full queue means a slow agent. The caller retries.
+        let _ = session.calls_tx.try_send(Box::new(FromManager::OpenStream(call)));
+        CallDelivery::Sent
     }
 
     fn request_usage(&self) {

@@ -1,7 +1,7 @@
 //! Asks the nodes that have a session on this manager, and waits for their responses.
 //!
-//! [`ask`] carries any question. Diagnoses and image searches keep their own messages, because the
-//! agents of 0.2.0 know only those.
+//! [`ask`] carries any question. Diagnoses and image searches have their own messages, because
+//! their responses may be large, and a search ends early.
 
 use crate::{
     responses::PendingRequests,

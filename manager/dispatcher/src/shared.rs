@@ -71,9 +71,8 @@ pub(crate) struct SessionHandle {
 /// The fields of the agent's Hello that say which calls it accepts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AgentServices {
-    pub(crate) remote_access: Option<bool>,
+    pub(crate) remote_access: bool,
     pub(crate) has_images: bool,
-    pub(crate) has_logs: bool,
 }
 
 /// The receiving ends of a [`SessionHandle`].

@@ -11,7 +11,7 @@
 //! - A snapshot is sent as a stream of objects, so neither side holds it twice.
 //! - The leader sends entries while its own disk writes them, so a restarted leader never continues
 //!   its term.
-//! - The messages have the encoding of openraft 0.9, which release 0.1.0 uses.
+//! - The messages have the encoding of openraft 0.9, which all releases share.
 //! - Raft ids are never reused, because a member that lost its disk could otherwise vote twice. A
 //!   node gets a new one each time it becomes a manager.
 //! - A member is its Raft id and its certificate, so its address may change at any time.

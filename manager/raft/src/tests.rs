@@ -26,6 +26,9 @@ const WRITES: u8 = 200;
 /// Two entries suffice in theory. A busy machine delays some writes.
 const ENTRIES_MAX: usize = 20;
 
+/// At this address, [`StalledPeer`] is older than [`Release::OLDEST_PEER`].
+pub(crate) const OUTDATED_ADDR: &str = "outdated:2377";
+
 /// A second manager that responds to probes but accepts no entries.
 pub(crate) struct StalledPeer;
 
@@ -37,6 +40,10 @@ impl Transport for StalledPeer {
     ) -> BoxFuture<'a, Result<Response<Body>, RpcError>> {
         Box::pin(async move {
             match request.uri().path() {
+                calls::GetMemberStatus::PATH if addr == OUTDATED_ADDR => {
+                    let version = format!("{}.0", Release::FIRST);
+                    Ok(Msgpack(MemberStatus { version, ..member_status() }).into_response())
+                }
                 calls::GetMemberStatus::PATH => Ok(Msgpack(member_status()).into_response()),
                 _ => Err(RpcError::connect(addr, ErrorKind::ConnectionRefused)),
             }

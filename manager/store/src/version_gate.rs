@@ -38,7 +38,7 @@ pub struct FeatureUnavailable {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the managers of this swarm need release {min_release} or later, but this node {obstacle}; \
-     upgrade it first"
+     upgrade it to release {min_release} first"
 )]
 pub struct ManagerTooOld {
     min_release: Release,
@@ -136,11 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_of_0_1_becomes_no_member() {
-        let refusal = check_new_member("0.1.0").expect_err("refused").to_string();
+    fn a_manager_below_the_oldest_peer_becomes_no_member() {
+        let refusal = check_new_member("0.2.0").expect_err("refused").to_string();
 
-        assert!(refusal.contains("need release 0.2 or later, but this node runs 0.1"), "{refusal}");
-        assert_eq!(check_new_member("0.2.0"), Ok(()));
+        assert!(
+            refusal.ends_with("this node runs 0.2; upgrade it to release 0.3 first"),
+            "{refusal}"
+        );
+        assert_eq!(check_new_member("0.3.0"), Ok(()));
     }
 
     #[test]

@@ -17,8 +17,8 @@ use serde_json::Value;
 use std::{io, time::Duration};
 use swarm_pki::{Peer, StateIndex};
 use swarm_protocol::{
-    Call as _, CertificateRecord, ClosedSession, FromAgent, Generation, Hello, LeaderMessage,
-    PROTOCOL_VERSION, RaftJoinRequest, StatusReport, calls, encode, paths,
+    Call as _, CertificateRecord, ClosedSession, FromAgent, Generation, Hello, HostStanding,
+    LeaderMessage, PROTOCOL_VERSION, RaftJoinRequest, StatusReport, calls, encode, paths,
 };
 use swarm_raft::TypeConfig;
 use swarm_raftlog::{Vote, log_id};
@@ -144,14 +144,14 @@ impl Intruder {
             },
             description: NodeDescription::default(),
             generation: Generation::default(),
-            standing: None,
+            standing: Some(HostStanding::Resumed),
             data_path_addr: None,
             tunnel: None,
             history: Default::default(),
             has_logs: true,
-            remote_access: None,
+            remote_access: false,
             has_images: false,
-            accepts_large_frames: false,
+            accepts_large_frames: true,
         };
         let forge = |task: &Value| {
             let status = TaskStatus {

@@ -138,7 +138,6 @@ pub struct KnownState {
 /// The calls of managers that this agent serves.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeServices {
-    pub has_logs: bool,
     pub has_streams: bool,
     pub has_images: bool,
 }
@@ -163,8 +162,8 @@ impl SessionMachine {
             standing: None,
             data_path_addr,
             tunnel,
-            has_logs: services.has_logs,
-            remote_access: Some(services.has_streams),
+            has_logs: true,
+            remote_access: services.has_streams,
             has_images: services.has_images,
             accepts_large_frames: true,
             history: known.history,

@@ -383,7 +383,6 @@ impl<T: TaskWorker> Session<T> {
             self.data_path_addr,
             self.tunnel,
             NodeServices {
-                has_logs: self.log_subscriptions_tx.is_some(),
                 has_streams: self.stream_calls_tx.is_some(),
                 has_images: self.image_server.is_some(),
             },

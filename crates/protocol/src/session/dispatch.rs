@@ -29,6 +29,7 @@ pub enum LeaderMessage {
         data_path_addr: Option<IpAddr>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tunnel: Option<TunnelEndpoint>,
+        /// `None` if an older manager has accepted an [outdated](crate::Hello::is_outdated) agent.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         standing: Option<HostStanding>,
     },
@@ -75,8 +76,7 @@ pub struct ClosedSession {
 pub enum LeaderResponse {
     /// All resulting writes are committed.
     Done,
-    /// Replaces `Done` for a registration with a `standing`. The session ends once the node has
-    /// made more moves.
+    /// Replaces `Done` for a registration. The session ends once the node has made more moves.
     Registered {
         moves: u64,
     },

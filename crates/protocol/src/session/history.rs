@@ -26,7 +26,7 @@ pub const MANAGER_COPY_ADVICE: &str = "To give the copy an identity of its own, 
 /// What a node has seen of the managers. The default has no marks, and suits every manager.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryMarks {
-    /// Includes the voters without a mark, such as those of release 0.2.0.
+    /// Includes the voters without a mark.
     pub voter_count: usize,
     pub by_raft_id: BTreeMap<u64, HistoryMark>,
 }

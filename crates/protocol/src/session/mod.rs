@@ -23,11 +23,9 @@ use swarm_types::{
     restart::RestartPermit,
 };
 
-/// Increases by at most one per release. Optional fields and messages that the receiver may skip
-/// need no new version.
-pub const PROTOCOL_VERSION: u32 = 2;
-/// The protocol of [`Release::OLDEST_PEER`](swarm_types::Release::OLDEST_PEER). An earlier agent
-/// would send plain text on an encrypted data path, and could not decode each route.
+/// Increases by one with each minor release, so that a manager can tell which agents are too old.
+pub const PROTOCOL_VERSION: u32 = 3;
+/// The protocol of [`Release::OLDEST_PEER`](swarm_types::Release::OLDEST_PEER).
 pub const PROTOCOL_VERSION_MIN: u32 = 2;
 /// Keeps a [`FromAgent::Copies`] below 1 MiB. The other reports follow when these are stored.
 pub const COPY_REPORTS_MAX: usize = 1000;
@@ -153,7 +151,7 @@ pub struct Hello {
     pub description: NodeDescription,
     /// The generation of the newest assignment that the agent has accepted; initially zero.
     pub generation: Generation,
-    /// `None` from an agent of 0.2.0, which does not know [`CloseReason::SecondHost`].
+    /// `None` only from an [outdated](Self::is_outdated) agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<HostStanding>,
     /// The host's VXLAN address. `None` stands for the source address of the connection.
@@ -162,25 +160,31 @@ pub struct Hello {
     /// The host's WireGuard endpoint for encrypted networks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<swarm_types::TunnelEndpoint>,
-    /// Whether the agent accepts [`FromManager::ReadLogs`].
+    /// Always true. Without it, a manager of the previous release requests no logs.
     #[serde(default)]
     pub has_logs: bool,
-    /// Whether the agent's configuration permits [`FromManager::OpenStream`]. `None`: the agent
-    /// does not know that message.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub remote_access: Option<bool>,
-    /// Whether the agent accepts [`FromManager::FindImage`], [`FromManager::ListImages`], and
-    /// stream calls for images.
+    /// Whether the agent's configuration permits [`FromManager::OpenStream`].
+    #[serde(default)]
+    pub remote_access: bool,
+    /// Whether the agent responds to [`FromManager::FindImage`] and [`FromManager::ListImages`]. A
+    /// node of the simulation or of a benchmark has no engine, and must not delay a search.
     #[serde(default)]
     pub has_images: bool,
-    /// Whether the agent accepts frames up to
-    /// [`LARGE_FRAME_BYTES_MAX`](crate::LARGE_FRAME_BYTES_MAX). Each agent sets it, because a
-    /// manager of 0.2 reads it.
+    /// Always true. Without it, a manager of the previous release sends only small assignments.
     #[serde(default)]
     pub accepts_large_frames: bool,
     /// The newest [`FromManager::History`]. A manager whose history lacks it refuses the session.
     #[serde(default)]
     pub history: history::HistoryMarks,
+}
+
+impl Hello {
+    /// Whether the agent is older than [`Release::OLDEST_PEER`](swarm_types::Release::OLDEST_PEER).
+    /// That release shares its protocol version with the one before, which sends no standing.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.protocol < PROTOCOL_VERSION_MIN || self.standing.is_none()
+    }
 }
 
 /// What an agent knows about the right of its host to the node's identity.
@@ -220,7 +224,7 @@ pub enum FromManager {
     StatusesAcked {
         seq: u64,
     },
-    /// Requests one [`FromAgent::Response`]. An agent of 0.2.0 skips it.
+    /// Requests one [`FromAgent::Response`].
     Question {
         request_id: u64,
         question: crate::questions::EncodedQuestion,
@@ -233,7 +237,7 @@ pub enum FromManager {
         run_checks: bool,
     },
     HeartbeatPeriod(Nanos),
-    /// Replaces the marks that the agent stores for its next [`Hello`]. An agent of 0.2.0 skips it.
+    /// Replaces the marks that the agent stores for its next [`Hello`].
     History(history::HistoryMarks),
     /// The manager's clock, as in `Welcome`. Follows each message of an agent that reports a wrong
     /// clock, because the manager's own clock may have been corrected since.
@@ -250,7 +254,7 @@ pub enum FromManager {
     ListImages {
         request_id: u64,
     },
-    /// Requests one [`FromAgent::Usage`]. An agent that does not know this message skips it.
+    /// Requests one [`FromAgent::Usage`].
     ReportUsage {
         volumes_revision: Option<u64>,
     },
@@ -401,8 +405,7 @@ pub struct AssignedTask {
     pub attachments: Vec<crate::TaskAttachment>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
-    /// Whether the template's labels for devices and privileges apply. A manager that does not know
-    /// the labels has not checked them.
+    /// Whether the template's labels for devices and privileges apply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_host_access: bool,
     /// Set if the task's stack is restricted.

@@ -57,11 +57,11 @@ pub struct BackupSettingsStatus {
     pub schedule: String,
     pub timezone: String,
     pub keep: Retention,
-    /// No snapshot expires before this age, in nanoseconds. Release 0.2.0 sends none.
+    /// No snapshot expires before this age, in nanoseconds.
     pub min_age: Option<u64>,
     /// Null while backups are disabled or another swarm owns the target, and in a rehearsal.
     pub next_run_at: Option<Timestamp>,
-    /// Null while backups are disabled, and in a rehearsal. Release 0.2.0 sends none.
+    /// Null while backups are disabled, and in a rehearsal.
     pub owner: Option<BackupTargetOwner>,
     /// Null unless `swarm restore URL` has started the swarm.
     pub restored_from: Option<RestoredState>,

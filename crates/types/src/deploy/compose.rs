@@ -22,10 +22,9 @@ pub fn tied_node(template: &TaskSpec) -> Option<NodeId> {
     constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
 }
 
-/// The minimum makes a leader of release 0.1 reject the service. It would ignore the labels that
-/// keep data in place and ports closed.
+/// Marks the labels of a service as those of a Compose project.
 pub fn add_compose_labels(labels: &mut Labels) {
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     // The stored services have this label, so a deployment without it would change them all.
-    labels.entry(MIN_RELEASE_LABEL.to_owned()).or_insert_with(|| Release::V0_2.to_string());
+    labels.entry(MIN_RELEASE_LABEL.to_owned()).or_insert_with(|| Release::COMPOSE.to_string());
 }

@@ -13,7 +13,7 @@ pub struct ServiceObstacles {
     pub dependencies: Vec<UnmetDependency>,
     /// The ids of the secrets and configs whose current version a rollback has rejected.
     pub rejected_payloads: Vec<String>,
-    /// Whether a task of the current spec may exit with 0. A manager of 0.2.0 omits this.
+    /// Whether a task of the current spec may exit with 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may_exit: Option<bool>,
     /// Why a member does not stop yet.

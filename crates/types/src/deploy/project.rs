@@ -99,9 +99,8 @@ pub struct NodeSurvey {
     pub mounts: Vec<ComposeMount>,
     /// The volumes of any Compose project that no container mounts, each with its key in the file.
     pub unused_volumes: BTreeMap<String, String>,
-    /// The volumes of the requested tasks. `None` from a node of 0.2.0.
-    #[serde(default)]
-    pub task_volumes: Option<BTreeMap<TaskId, VolumesByTarget>>,
+    /// The volumes of the requested tasks.
+    pub task_volumes: BTreeMap<TaskId, VolumesByTarget>,
 }
 
 /// The names of volumes, by their targets.
@@ -123,8 +122,6 @@ pub struct ComposeMount {
     pub source: String,
     pub target: String,
     pub has_running_writer: bool,
-    /// False from a node of 0.2.0.
-    #[serde(default)]
     pub is_writable: bool,
     /// The container is stopped, and the next start of dockerd starts it again.
     #[serde(default)]

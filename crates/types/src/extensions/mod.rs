@@ -87,7 +87,7 @@ const LABELS: &[Label] = &[
     },
     Label {
         name: crate::deploy::COMPOSE_LABEL,
-        since: Release::V0_2,
+        since: Release::COMPOSE,
         expected: "true",
         parse: |_, value| (value == "true").then_some(()),
     },

@@ -301,14 +301,6 @@ pub struct EngineDescription {
     /// has no such field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
-    /// The agent is of release 0.1, and ignores the newer labels. Only a manager of 0.2 gives it a
-    /// session, and sets this. Docker has no such field.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub outdated_agent: bool,
-    /// The agent is older than release 0.3, and gives each task new anonymous volumes. The manager
-    /// of its session sets this. Docker has no such field.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub ignores_slot_volumes: bool,
 }
 
 impl EngineDescription {

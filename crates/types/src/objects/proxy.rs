@@ -72,8 +72,8 @@ impl ProxySpec {
     /// The name in `transports` for the load balancers that name none.
     pub const DEFAULT_TRANSPORT: &str = "default@internal";
 
-    /// Keeps the `stored` settings that an older client omits. The first settings of a swarm get
-    /// the defaults of this release.
+    /// Keeps the `stored` settings that the client omits. The first settings of a swarm get the
+    /// defaults.
     pub fn inherit(&mut self, stored: Option<&Self>) {
         if let Some(stored) = stored {
             self.entry_points = self.entry_points.take().or_else(|| stored.entry_points.clone());
@@ -136,9 +136,8 @@ impl ProxySpec {
         had_tls_options || self.definition_options().count() < count
     }
 
-    /// Whether a manager of 0.1 would drop a guard or a redirect. Without the default `both`, it
-    /// only serves fewer requests.
-    pub(crate) fn needs_release_0_2(&self) -> bool {
+    /// A manager that drops only the default `both` serves fewer requests, so that does not count.
+    pub(crate) fn has_guard_or_redirect(&self) -> bool {
         let entry_points = self.entry_points();
         let default = entry_points.default.filter(|default| *default != DefaultEntryPoints::Https);
         *entry_points != EntryPoints { default, ..EntryPoints::default() }
@@ -177,8 +176,8 @@ impl Default for ProxySpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EntryPoints {
-    /// Serves the routers that name neither an entry point nor TLS. Settings from 0.1 have `None`,
-    /// which is `http` with a warning.
+    /// Serves the routers that name neither an entry point nor TLS. `None` is `http` with a
+    /// warning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default: Option<DefaultEntryPoints>,
     pub redirect: HttpsRedirect,

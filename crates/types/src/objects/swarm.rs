@@ -101,9 +101,9 @@ impl SwarmSpec {
     #[must_use]
     pub fn newest_setting(&self) -> Option<(&'static str, crate::Release)> {
         if self.encrypt_data_path == Some(true) {
-            Some(("--encrypt=on", crate::Release::V0_2))
-        } else if self.proxy.as_ref().is_some_and(|proxy| proxy.needs_release_0_2()) {
-            Some(("of an entry point or a middleware", crate::Release::V0_2))
+            Some(("--encrypt=on", crate::Release::DATA_PATH_ENCRYPTION))
+        } else if self.proxy.as_ref().is_some_and(|proxy| proxy.has_guard_or_redirect()) {
+            Some(("of an entry point or a middleware", crate::Release::ENTRY_POINTS))
         } else {
             None
         }

@@ -52,7 +52,7 @@ impl Finding {
     /// The leader merges the findings of this check into one.
     pub const ADOPTION: &str = "adoption";
     /// The leader turns encryption on only if every node passes this check and
-    /// [`Self::WIREGUARD_PATH`]. 0.1 lacks it.
+    /// [`Self::WIREGUARD_PATH`].
     pub const WIREGUARD: &str = "wireguard";
     pub const WIREGUARD_PATH: &str = "wireguard-path";
 

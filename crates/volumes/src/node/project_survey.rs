@@ -27,7 +27,7 @@ pub(super) fn survey_project(engine: &dyn Engine, request: &SurveyRequest) -> Re
         compose_services: containers.services,
         mounts: containers.mounts,
         unused_volumes: list_unused_volumes(engine, request)?,
-        task_volumes: Some(task_volumes),
+        task_volumes,
         ..NodeSurvey::default()
     };
 

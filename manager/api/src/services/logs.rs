@@ -54,8 +54,8 @@ pub(crate) fn merged_logs(context: &Context, request: &ApiRequest, view: &View) 
     Ok(respond(context.logs.read_lines(parse_search(request, view)?), "application/x-ndjson"))
 }
 
-/// Serves `GET /swarm/logs/stream`. The filters have a path of their own, because a manager of 0.1
-/// would ignore them on Docker's paths.
+/// Serves `GET /swarm/logs/stream`. The filters have a path of their own, because Docker's paths
+/// have no such parameters.
 pub(crate) fn searched_logs(context: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let query = LogQuery {
         timestamps: request.query.lenient_flag("timestamps"),

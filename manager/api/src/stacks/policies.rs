@@ -152,7 +152,7 @@ pub(crate) async fn reset(context: &Context, request: &ApiRequest) -> ApiResult 
         }
 
         // The guards conflict with a concurrent write that gives the stack a deployer. One on an
-        // unused table would close the way back to release 0.2.
+        // unused table would raise the minimum release, which needs a response of each manager.
         let mut guards = vec![Guard::Unchanged(Table::Users, state.changed(Table::Users))];
         if state.access().sso_providers().next().is_some() {
             guards.push(Guard::Unchanged(Table::Sso, state.changed(Table::Sso)));

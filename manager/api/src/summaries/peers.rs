@@ -66,7 +66,7 @@ async fn update_report(context: &Context, leader: &RemoteManager) -> Result<(), 
     context.summarizer.leader_report().unreachable =
         nodes.iter().filter(is_unreachable).map(|node| node.id).collect();
 
-    // A leader of 0.1 lacks this endpoint. The faults of its predecessor must not remain.
+    // The faults of an earlier leader must not remain if this one does not respond.
     let faults: Result<LeaderFaults, _> = fetch(context, leader, LEADER_FAULTS_PATH).await;
     context.problems.record_leader_faults(faults.as_ref().cloned().unwrap_or_default());
     faults.map(drop)

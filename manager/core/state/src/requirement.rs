@@ -38,6 +38,15 @@ pub enum Feature {
 pub struct NewerState(Release);
 
 impl Requirement {
+    pub const ANONYMOUS_VOLUMES: Self =
+        Self { release: Release::V0_3, feature: Feature::AnonymousVolumes };
+
+    /// Whether a batch with the feature passes the gate without a query of the managers.
+    #[must_use]
+    pub fn is_met(&self, state: &State) -> bool {
+        self.release <= state.min_release()
+    }
+
     /// Returns the newest feature of a batch that needs more than [`State::min_release`].
     ///
     /// A label that its service already has needs nothing, so that the service can always be
@@ -100,7 +109,7 @@ impl Requirement {
                 Some(Self { release: newest.profile().since, feature: Feature::DnsZone(newest) })
             }
             Change::Put { object: Object::Volume(volume), .. } if volume.anonymous.is_some() => {
-                Some(Self { release: Release::V0_3, feature: Feature::AnonymousVolumes })
+                Some(Self::ANONYMOUS_VOLUMES)
             }
             Change::Put { object: Object::VolumeMove(moving), .. }
                 if moving.members().is_some() =>
@@ -110,12 +119,11 @@ impl Requirement {
             _ => None,
         });
 
-        let min_release = state.min_release();
         tables
             .chain(labels)
             .chain(settings)
             .chain(fields)
-            .filter(|requirement| requirement.release > min_release)
+            .filter(|requirement| !requirement.is_met(state))
             .max_by_key(|requirement| requirement.release)
     }
 }

@@ -31,7 +31,7 @@ const COPIES_MAX: usize = 8;
 pub(crate) struct Candidate {
     pub(crate) address: HostAddress,
     pub(crate) interface_addresses: Vec<IpAddr>,
-    pub(crate) standing: Option<HostStanding>,
+    pub(crate) standing: HostStanding,
 }
 
 /// How likely a candidate is a second host. It decides how long the leader waits for a response on
@@ -67,17 +67,16 @@ impl Candidate {
         match self.standing {
             // The agent dials another manager, or another interface has changed.
             _ if self.keeps_data_path(node) => Suspicion::Weak,
-            Some(HostStanding::Started | HostStanding::Chosen) => Suspicion::Strong,
-            // Only a clone with the memory of its original has had a session. An agent of 0.2.0
-            // does not tell, and its move must stay fast.
-            Some(HostStanding::Resumed) | None => Suspicion::Weak,
+            HostStanding::Started | HostStanding::Chosen => Suspicion::Strong,
+            // Only a clone with the memory of its original has had a session.
+            HostStanding::Resumed => Suspicion::Weak,
         }
     }
 
     /// Returns the node's address if a reply of its data path there proves a second host.
     pub(crate) fn find_address_to_probe(&self, node: &Node) -> Option<IpAddr> {
         // A live move must stay fast, and the operator's choice outranks a host without an agent.
-        if self.standing != Some(HostStanding::Started) {
+        if self.standing != HostStanding::Started {
             return None;
         }
 
@@ -91,7 +90,7 @@ impl Candidate {
 
     /// `is_occupied` says whether a session or the data path of the node has responded.
     pub(crate) fn decide(&self, node: &Node, is_occupied: bool, now: Timestamp) -> HostDecision {
-        let is_chosen = self.standing == Some(HostStanding::Chosen);
+        let is_chosen = self.standing == HostStanding::Chosen;
 
         match (is_occupied, self.is_returning(node, now)) {
             (true, true) => HostDecision::DisplaceCopy,
@@ -125,7 +124,7 @@ impl Candidate {
         if is_returning && !self.keeps_data_path(node) {
             node.hosts.displaced = Some(OtherHost { address: former.clone(), since: now });
         }
-        if is_returning || self.standing == Some(HostStanding::Chosen) {
+        if is_returning || self.standing == HostStanding::Chosen {
             node.hosts.previous = None;
             return;
         }
@@ -134,7 +133,7 @@ impl Candidate {
         let awaits_other_host = find_awaited_host(node, now)
             .is_some_and(|host| !has_new_ip || host.address.ip() != former.ip());
         let has_registered = !node.api.description.hostname.is_empty();
-        let may_be_copy = has_registered && self.standing == Some(HostStanding::Started);
+        let may_be_copy = has_registered && self.standing == HostStanding::Started;
         if may_be_copy && !awaits_other_host {
             node.hosts.previous = Some(PreviousHost {
                 address: former,
@@ -206,7 +205,7 @@ mod tests {
         Candidate {
             address: HostAddress { source: "192.0.2.1".into(), data_path: Some(ip) },
             interface_addresses: vec![ip],
-            standing: Some(standing),
+            standing,
         }
     }
 

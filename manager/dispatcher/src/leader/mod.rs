@@ -386,7 +386,7 @@ impl LeaderTerm {
                 addr,
                 data_path_addr,
                 tunnel,
-                standing,
+                standing: Some(standing),
             } => {
                 if self.store.state().node(node_id).is_none() {
                     return drop(response_tx.send(LeaderResponse::Refused(CloseReason::Removed)));
@@ -403,7 +403,8 @@ impl LeaderTerm {
                 self.copy_deadlines.extend((node_id, address.ip()), at);
                 self.writes.queue_request(node_id, NodeUpdate::CopyRuns(address), response_tx);
             }
-            LeaderMessage::OutdatedAgent { node_id } => {
+            LeaderMessage::OutdatedAgent { node_id }
+            | LeaderMessage::Register { node_id, standing: None, .. } => {
                 self.liveness.keep_up(node_id, at.after(REFUSAL_GRACE));
                 let problem = NodeUpdate::Problems(describe_outdated_agent());
                 self.writes.queue_request(node_id, problem, response_tx);

@@ -41,7 +41,7 @@ pub(crate) enum NodeUpdate {
         data_path_addr: Option<std::net::IpAddr>,
         /// The node's WireGuard endpoint for encrypted networks.
         tunnel: Option<swarm_types::TunnelEndpoint>,
-        standing: Option<HostStanding>,
+        standing: HostStanding,
     },
     /// A refused copy of the node's host runs at this address.
     CopyRuns(HostAddress),
@@ -71,22 +71,14 @@ impl NodeUpdate {
                 node.data_path_addr = *data_path_addr;
                 node.tunnel = *tunnel;
                 node.epoch_claim = None;
-                // Each agent after 0.2.0 reports a standing.
-                node.accepts_address_changes = standing.is_some();
+                node.accepts_address_changes = true;
                 set_description(node, description);
                 node.api.status.addr.clone_from(addr);
                 set_state(node, NodeState::Ready, "", at);
             }
             Self::CopyRuns(address) => record_copy(node, address, at),
             Self::CopyGone(ip) => node.hosts.copies.retain(|copy| copy.address.ip() != *ip),
-            Self::Description(description) => {
-                // Only the hello of a session tells the release of the agent.
-                let is_outdated = node.api.description.engine.outdated_agent;
-                let ignores_slot_volumes = node.api.description.engine.ignores_slot_volumes;
-                set_description(node, description);
-                node.api.description.engine.outdated_agent = is_outdated;
-                node.api.description.engine.ignores_slot_volumes = ignores_slot_volumes;
-            }
+            Self::Description(description) => set_description(node, description),
             // A node that is down keeps the reason as its status message.
             Self::Problems(problems) if node.api.status.state == NodeState::Ready => {
                 problems.clone_into(&mut node.api.status.message)

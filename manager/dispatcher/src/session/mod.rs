@@ -33,9 +33,9 @@ use std::{
 };
 use swarm_pki::NodeIdentity;
 use swarm_protocol::{
-    Assignment, CloseReason, ClosedSession, FRAME_BYTES_MAX, FrameDecoder, FromAgent, FromManager,
-    Generation, Hello, LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION,
-    StatusReport, encode_with_max, is_compatible_protocol,
+    Assignment, CloseReason, ClosedSession, FrameDecoder, FromAgent, FromManager, Generation,
+    Hello, LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, StatusReport,
+    encode_with_max, is_compatible_protocol,
 };
 use swarm_state::State;
 use swarm_store::{connection_limits::guard_bytes, epochs};
@@ -69,11 +69,12 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// messages.
 const PAYLOAD_BYTES_PER_MESSAGE: usize = 4 << 20;
 
+/// The limit of an agent. The tests lower it, because they cannot afford 2 GiB.
+const MESSAGE_BYTES_MAX: usize = if cfg!(test) { 135 << 20 } else { LARGE_FRAME_BYTES_MAX };
 /// A session whose assignment was too large builds a complete one again after this time.
 const POSTPONEMENT: Duration = Duration::from_secs(10);
 const POSTPONED_PROBLEM: &str = "the node receives no changes, because its tasks, networks and \
-    routes exceed the size that its agent accepts: upgrade the host, or shrink the largest \
-    services";
+    routes exceed the size that its agent accepts: shrink the largest services";
 
 /// After a linearizable read the agent can be ahead only by entries without changes. They are
 /// applied within this time.
@@ -103,8 +104,7 @@ pub(crate) fn open(
             frames,
             decoder: FrameDecoder::with_max(NODE_MESSAGE_BYTES_MAX),
             epoch: 0,
-            moves: None,
-            frame_bytes_max: FRAME_BYTES_MAX,
+            moves: 0,
             delivered: Generation::default(),
             postponed_until: None,
             has_unfinished_frame: false,
@@ -135,10 +135,8 @@ struct Session {
     decoder: FrameDecoder,
     /// The cluster's epoch when the session began. Inside the manager, generations are log indices.
     epoch: u64,
-    /// The number of the node's moves at the registration; `None` with a leader or an agent of
-    /// 0.2.0.
-    moves: Option<u64>,
-    frame_bytes_max: usize,
+    /// The number of the node's moves at the registration.
+    moves: u64,
     /// The generation of the agent once it has read all frames.
     delivered: Generation,
     /// Set while the agent cannot receive its assignment.
@@ -186,8 +184,6 @@ impl Session {
             return end;
         }
         self.delivered = hello.generation;
-        self.frame_bytes_max =
-            if hello.accepts_large_frames { LARGE_FRAME_BYTES_MAX } else { FRAME_BYTES_MAX };
 
         let session_id = SessionId::from_random(rand::random());
         if let Err(end) = self.register(&hello, session_id, from).await {
@@ -199,7 +195,6 @@ impl Session {
             crate::shared::AgentServices {
                 remote_access: hello.remote_access,
                 has_images: hello.has_images,
-                has_logs: hello.has_logs,
             },
         );
         drop(opening);
@@ -246,7 +241,7 @@ impl Session {
         if hello.node_id.as_str() != peer.node_id {
             return refused("the node id in the hello does not match the certificate".into());
         }
-        if hello.protocol < swarm_protocol::PROTOCOL_VERSION_MIN {
+        if hello.is_outdated() {
             return Err(SessionEnd::Close(self.shared.refuse_outdated_agent(hello.node_id).await));
         }
         if !is_compatible_protocol(hello.protocol) {
@@ -256,8 +251,6 @@ impl Session {
             ));
         }
         check_description(&hello.description)?;
-        // Each agent from release 0.3 on sends its standing.
-        hello.description.engine.ignores_slot_volumes = hello.standing.is_none();
 
         let redirect =
             |reason: &str| SessionEnd::Close(CloseReason::TryAnotherManager(reason.into()));
@@ -349,14 +342,14 @@ impl Session {
         let response = self.shared.link.send(message).await;
         match response {
             Ok(LeaderResponse::Registered { moves }) => {
-                self.moves = Some(moves);
+                self.moves = moves;
                 Ok(())
             }
             Ok(
                 LeaderResponse::Done
                 | LeaderResponse::Attached(_)
                 | LeaderResponse::ConnectedNodes(_),
-            ) => Ok(()),
+            ) => Err(SessionEnd::Close(refusals::refuse_under_outdated_leader())),
             Ok(LeaderResponse::Refused(reason)) => Err(SessionEnd::Close(reason)),
             Ok(LeaderResponse::NotLeader) => Err(SessionEnd::Close(
                 CloseReason::TryAnotherManager("the leader is changing".into()),
@@ -524,7 +517,7 @@ impl Session {
             return Err(SessionEnd::Close(CloseReason::Removed));
         };
         // The node has a newer session, which may be on another manager.
-        if self.moves.is_some_and(|moves| node.hosts.moves > moves) {
+        if node.hosts.moves > self.moves {
             return Err(SessionEnd::Close(CloseReason::Replaced));
         }
         if epoch(&state) != self.epoch {
@@ -614,7 +607,7 @@ impl Session {
 
     /// Returns `None` for a message on which the agent would end the session.
     fn encode(&self, message: &FromManager) -> Option<Bytes> {
-        let frame = encode_with_max(message, self.frame_bytes_max);
+        let frame = encode_with_max(message, MESSAGE_BYTES_MAX);
         frame
             .inspect_err(|error| {
                 tracing::error!(

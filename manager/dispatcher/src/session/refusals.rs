@@ -1,5 +1,5 @@
 //! Refuses a node that has seen more than this cluster has, or whose release is too old, and
-//! records that for the doctor.
+//! records that for the doctor. Also refuses all nodes under a leader whose release is too old.
 
 use crate::{
     epoch_choice, history::HistoryError, leader::describe_outdated_agent, shared::DispatcherState,
@@ -11,7 +11,18 @@ use swarm_protocol::{
 };
 use swarm_state::State;
 use swarm_store::epochs;
-use swarm_types::{EpochClaim, NodeId};
+use swarm_types::{EpochClaim, NodeId, Release};
+
+/// Only an outdated leader accepts a registration without counting the node's moves. This manager
+/// could then not tell when the session is replaced, so the agent must use that of the leader.
+pub(super) fn refuse_under_outdated_leader() -> CloseReason {
+    CloseReason::TryAnotherManager(format!(
+        "a manager of release {} serves no agent while the leader is too old: upgrade each host \
+         to release {} first",
+        Release::CURRENT,
+        Release::OLDEST_PEER
+    ))
+}
 
 impl DispatcherState {
     /// Reports the node to the leader, which then starts no second copy of its tasks.

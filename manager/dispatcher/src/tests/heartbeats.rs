@@ -3,7 +3,7 @@
 use super::world::{Agent, World, node, node_state, put, world_with};
 use crate::leader::Timing;
 use std::{sync::Arc, time::Duration};
-use swarm_protocol::{CloseReason, FromManager};
+use swarm_protocol::FromManager;
 use swarm_state::Object;
 use swarm_types::{Actor, NodeState};
 use tokio::time::sleep;
@@ -14,7 +14,7 @@ async fn set_period(world: &World, seconds: i64) {
     put(&world.store, Actor::Operator, vec![Object::Cluster(cluster)]).await;
 }
 
-async fn connect_with_period(seconds: i64) -> (World, Agent) {
+pub(super) async fn connect_with_period(seconds: i64) -> (World, Agent) {
     let world = world_with(Timing::default()).await;
     set_period(&world, seconds).await;
 
@@ -33,29 +33,6 @@ async fn a_long_period_keeps_the_node_of_a_broken_session_ready() {
     sleep(Duration::from_secs(110)).await;
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Ready);
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Down);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_agent_of_0_1_is_refused_and_its_node_stays_ready_while_it_retries() {
-    let (mut world, mut agent) = connect_with_period(60).await;
-    agent.frames = None;
-    world.protocol = 1;
-
-    for _ in 0..30 {
-        let mut outdated = Agent::connect(&world, node(1), node(1), 0).await;
-        let response = outdated.receive().await;
-        sleep(Duration::from_secs(8)).await;
-
-        let state = world.store.state();
-        let status = &state.node(node(1)).expect("the node").api.status;
-        assert_eq!(status.state, NodeState::Ready);
-        assert!(status.message.contains("upgrade the host to release 0.2 first"));
-        let refusal = CloseReason::TryAnotherManager(status.message.clone());
-        assert_eq!(response, FromManager::Close(refusal));
-    }
-
-    sleep(Duration::from_secs(130)).await;
     assert_eq!(node_state(&world.store.state(), node(1)), NodeState::Down);
 }
 

@@ -34,9 +34,9 @@ async fn an_agent_receives_more_than_may_wait_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_agent_keeps_its_session_until_its_assignment_fits() {
-    let world = World { accepts_large_frames: false, ..world().await };
-    put_large_tasks(&world, 10..17).await;
+async fn an_agent_keeps_its_session_until_its_assignment_fits() {
+    let world = world().await;
+    put_large_tasks(&world, 10..24).await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     assert!(matches!(agent.receive().await, FromManager::Welcome { .. }));
     let status_after_a_retry = async || {
@@ -48,7 +48,7 @@ async fn an_older_agent_keeps_its_session_until_its_assignment_fits() {
         }
         world.store.state().node(node(1)).expect("the node").api.status.message.clone()
     };
-    assert!(status_after_a_retry().await.contains("upgrade the host"));
+    assert!(status_after_a_retry().await.contains("shrink the largest services"));
     let changes = world
         .store
         .state()

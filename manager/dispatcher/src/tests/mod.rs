@@ -8,6 +8,7 @@ mod large_frames;
 mod leaders;
 mod many_nodes;
 mod networks;
+mod releases;
 mod world;
 
 use axum::body::Bytes;
@@ -184,14 +185,14 @@ async fn a_log_subscription_reaches_a_node_through_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_of_a_release_without_streams_gets_no_call() {
+async fn an_agent_that_forbids_remote_access_gets_no_call() {
     use swarm_protocol::node_stream::{CallDelivery, StreamCall};
     let world = world().await;
     let mut agent = Agent::connect(&world, node(1), node(1), 0).await;
     agent.receive_assignment().await;
     let manager = RemoteManager { node_id: node(100), addr: "10.0.0.100:2377".into() };
     let call = StreamCall { image: None, id: swarm_types::StreamId::from_random([5; 16]), manager };
-    assert_eq!(world.dispatcher.request_stream(node(1), call.clone()), CallDelivery::Unsupported);
+    assert_eq!(world.dispatcher.request_stream(node(1), call.clone()), CallDelivery::Forbidden);
     assert_eq!(world.dispatcher.request_stream(node(2), call), CallDelivery::NoSession);
 }
 

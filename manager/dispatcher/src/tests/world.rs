@@ -14,7 +14,7 @@ use std::{
 };
 use swarm_pki::{NodeIdentity, StateIndex};
 use swarm_protocol::{
-    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello,
+    EndpointsRemoved, FrameDecoder, FromAgent, FromManager, Generation, Hello, HostStanding,
     LARGE_FRAME_BYTES_MAX, LeaderMessage, LeaderResponse, PROTOCOL_VERSION, encode,
     history::{HistoryMarks, RunLog},
     questions::{DataPathPresence, EncodedValue, Question as _, QuestionRelay},
@@ -40,6 +40,8 @@ pub(crate) struct LoopbackLink {
     /// Status reports wait while a test holds the lock for writing.
     pub(crate) report_gate: tokio::sync::RwLock<()>,
     pub(crate) report_count: AtomicUsize,
+    /// Replaces the response of the leader to each registration.
+    pub(crate) registration_response: OnceLock<LeaderResponse>,
     /// What the hosts of other managers find when they probe a data path.
     pub(crate) probe_results: OnceLock<Vec<Option<bool>>>,
 }
@@ -56,6 +58,11 @@ impl LeaderLink for LoopbackLink {
             if matches!(message, LeaderMessage::Statuses { .. }) {
                 self.report_count.fetch_add(1, Ordering::Relaxed);
                 drop(self.report_gate.read().await);
+            }
+            if matches!(message, LeaderMessage::Register { .. })
+                && let Some(response) = self.registration_response.get()
+            {
+                return Ok(response.clone());
             }
             let dispatcher = self.dispatcher.get().expect("set before any session");
             Ok(dispatcher.handle_leader_message(node(100), message).await)
@@ -101,7 +108,7 @@ pub(crate) struct World {
     pub(crate) source: [u8; 4],
     pub(crate) interface_addresses: Vec<std::net::IpAddr>,
     pub(crate) protocol: u32,
-    pub(crate) accepts_large_frames: bool,
+    pub(crate) standing: Option<HostStanding>,
     /// The marks in the next Hello.
     pub(crate) history: HistoryMarks,
     pub(crate) is_disk_full: Arc<AtomicBool>,
@@ -175,7 +182,7 @@ pub(crate) async fn world_with(timing: Timing) -> World {
         source: [127, 0, 0, 1],
         interface_addresses: Vec::new(),
         protocol: PROTOCOL_VERSION,
-        accepts_large_frames: true,
+        standing: Some(HostStanding::Started),
         history: HistoryMarks::default(),
         is_disk_full,
         durable_index,
@@ -248,11 +255,7 @@ impl Agent {
             .dispatcher
             .session(identity, std::net::SocketAddr::from((world.source, 1)), body)
             .await;
-        let decoder = if world.accepts_large_frames {
-            FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX)
-        } else {
-            FrameDecoder::default()
-        };
+        let decoder = FrameDecoder::with_max(LARGE_FRAME_BYTES_MAX);
         let agent = Self {
             frames: Some(frames),
             responses: response.into_body().into_data_stream(),
@@ -268,13 +271,13 @@ impl Agent {
             node_id: hello,
             description,
             generation,
-            standing: Some(swarm_protocol::HostStanding::Started),
+            standing: world.standing,
             data_path_addr: None,
             tunnel: None,
             has_logs: true,
-            remote_access: None,
+            remote_access: false,
             has_images: true,
-            accepts_large_frames: world.accepts_large_frames,
+            accepts_large_frames: true,
             history: world.history.clone(),
         };
         agent.send(FromAgent::Hello(Box::new(hello))).await;

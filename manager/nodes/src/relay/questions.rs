@@ -1,7 +1,8 @@
 //! Says how each question travels between managers, and how their responses merge.
 //!
 //! Every [`Question`] travels in the same envelope. [`Diagnose`], [`SearchImage`] and
-//! [`CollectUsage`] keep the calls that the managers of 0.2.0 know.
+//! [`CollectUsage`] have their own calls, because their responses exceed its limit, or merge in
+//! their own way.
 
 use super::managers::NO_TIME_LIMIT;
 use futures_util::future::BoxFuture;

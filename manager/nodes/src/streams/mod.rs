@@ -68,8 +68,6 @@ pub enum OpenError {
     ClusterForbids,
     #[error("node {0} forbids remote access in the configuration of its agent")]
     NodeForbids(String),
-    #[error("the agent of node {0} does not support remote access; upgrade it")]
-    Unsupported(String),
     #[error("node {0} is not in this swarm")]
     UnknownNode(NodeId),
     #[error("node {0} is down")]
@@ -214,7 +212,6 @@ impl NodeStreams {
             loop {
                 match self.nodes.request_stream(node, id, image.clone()).await {
                     CallDelivery::Forbidden => return OpenError::NodeForbids(hostname.clone()),
-                    CallDelivery::Unsupported => return OpenError::Unsupported(hostname.clone()),
                     CallDelivery::NoSession if is_down => return OpenError::Down(hostname.clone()),
                     CallDelivery::NoSession if !wait => {
                         return OpenError::NoSession(hostname.clone());

@@ -211,7 +211,6 @@ impl From<OpenError> for CallError {
     fn from(error: OpenError) -> Self {
         let status = match error {
             OpenError::ClusterForbids | OpenError::NodeForbids(_) => StatusCode::FORBIDDEN,
-            OpenError::Unsupported(_) => StatusCode::NOT_IMPLEMENTED,
             OpenError::UnknownNode(_)
             | OpenError::Down(_)
             | OpenError::NoSession(_)

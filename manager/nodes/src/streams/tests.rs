@@ -108,7 +108,6 @@ async fn only_the_called_node_accepts_a_stream_and_its_removal_ends_it() {
 async fn a_failed_call_names_its_reason_and_leaves_nothing_behind() {
     let name = || "h1".to_owned();
     for (delivery, wait, error) in [
-        (CallDelivery::Unsupported, true, OpenError::Unsupported(name())),
         (CallDelivery::Forbidden, true, OpenError::NodeForbids(name())),
         (CallDelivery::NoSession, false, OpenError::NoSession(name())),
         (CallDelivery::NoSession, true, OpenError::Timeout(name())),

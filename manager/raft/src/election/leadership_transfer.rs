@@ -1,6 +1,6 @@
 //! Transfers leadership away from a manager with a full disk or a wrong clock.
 //!
-//! Release 0.1.0 has no message for a transfer, so the leader stops its heartbeats until another
+//! The protocol has no message for a transfer, so the leader stops its heartbeats until another
 //! manager is elected. It starts no election while a healthy manager has a log that is at least as
 //! long. Without such a manager it keeps leading. With a full disk it then rejects writes and still
 //! serves reads.

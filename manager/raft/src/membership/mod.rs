@@ -605,10 +605,24 @@ fn raft_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Mem
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{create_node, leader, member_status};
+    use crate::tests::{OUTDATED_ADDR, create_node, leader, member_status};
     use swarm_state::Cluster;
     use swarm_store::testing::LocalLog;
     use swarm_types::{ClusterId, Release};
+
+    #[tokio::test]
+    async fn a_manager_below_the_oldest_peer_does_not_become_a_learner() {
+        let (_dir, node) = leader().await;
+        create_node(&node, 2).await.expect("recorded");
+        let node_id = member_status().node_id;
+        let request = RaftJoinRequest { node_id, raft_id: 2, addr: OUTDATED_ADDR.into() };
+
+        let joined = Membership::new(node.clone()).join(&request, Timestamp::default()).await;
+
+        assert!(matches!(joined, Err(MembershipError::TooOld(_))), "{joined:?}");
+        assert_eq!(node.store().peers().len(), 1);
+        node.shutdown().await;
+    }
 
     #[tokio::test]
     async fn a_manager_below_the_minimum_release_does_not_become_a_learner() {

@@ -324,7 +324,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         }
     }
 
-    /// A demoted leader asks for this. Release 0.1.0 has no such message, so the followers elect
+    /// A demoted leader asks for this. The protocol has no such message, so the followers elect
     /// its successor after their timeout. openraft only logs the result.
     async fn transfer_leader(
         &mut self,

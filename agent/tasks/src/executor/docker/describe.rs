@@ -100,8 +100,6 @@ pub(super) fn description(info: SystemInfo, managed: &[ManagedPlugin]) -> NodeDe
         engine: EngineDescription {
             unresponsive: false,
             disk_full: false,
-            outdated_agent: false,
-            ignores_slot_volumes: false,
             engine_version: info.server_version.unwrap_or_default(),
             labels: info
                 .labels

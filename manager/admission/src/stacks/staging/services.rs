@@ -228,8 +228,8 @@ fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
 /// Names the new labels and the first tie of a job, if they are its only change and must not run it
 /// again.
 ///
-/// `--compose` derives them from keys for which release 0.2.0 wrote none, so the file may be
-/// unchanged. A job that has failed runs again anyway, and may need them.
+/// `--compose` derives them, so the stored job may lack them although the file is unchanged. A job
+/// that has failed runs again anyway, and may need them.
 fn find_postponed_settings(state: &State, stored: &Service, new: &StoredSpec) -> Vec<String> {
     let old = &stored.current;
     if !runs_on_update(stored) || !old.spec.labels.contains_key(COMPOSE_LABEL) {

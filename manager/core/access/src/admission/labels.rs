@@ -69,7 +69,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
             ) => {}
             // `--compose` sets it, and needs this release anyway.
             (MIN_RELEASE_LABEL, LabelOwner::Service)
-                if Release::parse(value) == Some(Release::V0_2) => {}
+                if Release::parse(value) == Some(Release::COMPOSE) => {}
             (STACK_LABEL, _) if *value != policy.name => {
                 checker.report(
                     risk,

@@ -1,7 +1,7 @@
 //! Keeps what Compose keeps of a container: its files through a crash or a reboot, and its
 //! anonymous volumes through an update.
 //!
-//! Example: release 0.2.0 has deployed Redis, whose image declares `VOLUME /data`. The next
+//! Example: a plain stack has deployed Redis, whose image declares `VOLUME /data`. The next
 //! deployment adds two labels to the service, and records the volume of the running container for
 //! its slot. Neither changes the template, so that container keeps running.
 
@@ -108,10 +108,10 @@ fn protect_unsurveyed_task(
         return;
     }
 
-    let reason = inventory.silent.get(&node).copied().unwrap_or("it runs release 0.2");
+    let reason = inventory.silent.get(&node).copied().unwrap_or("it has sent no list");
     let message = format!(
         "service {}: a new task would lose an anonymous volume that node {} cannot list \
-         ({reason}); start or upgrade that node and deploy again, or accept the loss with the \
+         ({reason}); start that node and deploy again, or accept the loss with the \
          label {ANONYMOUS_LABEL}=task",
         spec.name,
         inventory.state.hostname(node)
@@ -180,14 +180,6 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
         if !names.is_empty() {
             notes.push(format!("{}: unlike in Compose, {difference}", names.join(", ")));
         }
-    }
-
-    if !inventory.outdated_nodes.is_empty() {
-        notes.push(format!(
-            "{}: until the upgrade to release 0.3, a crash or a reboot makes a new container, \
-             with new anonymous volumes, and so does a failed health check",
-            inventory.describe_nodes(&inventory.outdated_nodes)
-        ));
     }
     notes
 }

@@ -120,7 +120,7 @@ pub(super) struct Inventory<'a> {
     pub(super) compose_mounts: Vec<(NodeId, &'a ComposeMount)>,
     /// The keys of the services that have such a container. Only an admin learns of them.
     pub(super) compose_services: BTreeSet<&'a str>,
-    /// The writable mounts of all other containers that are no tasks. A node of 0.2.0 lists none.
+    /// The writable mounts of all other containers that are no tasks.
     pub(super) standalone_mounts: Vec<(NodeId, &'a ComposeMount)>,
     /// The keys of the volumes that a stopped or removed project has left, by their names.
     pub(super) unused_volumes: BTreeMap<&'a String, &'a String>,
@@ -130,8 +130,6 @@ pub(super) struct Inventory<'a> {
     pub(super) silent: BTreeMap<NodeId, &'a str>,
     /// Covers the nodes that have listed the volumes of the requested tasks.
     pub(super) task_volumes: BTreeMap<NodeId, &'a BTreeMap<TaskId, VolumesByTarget>>,
-    /// The nodes of 0.2.0, whose surveys lack that list.
-    pub(super) outdated_nodes: BTreeSet<NodeId>,
     contents: BTreeMap<&'a str, BTreeMap<NodeId, SourceContent>>,
     pub(super) host_uses: HostUses,
     /// The node to which earlier deployments have tied most of the services that use the host.
@@ -196,7 +194,6 @@ impl<'a> Inventory<'a> {
             project_node: None,
             silent: BTreeMap::new(),
             task_volumes: BTreeMap::new(),
-            outdated_nodes: BTreeSet::new(),
             contents: BTreeMap::new(),
             host_uses,
             allowed_nodes,
@@ -259,12 +256,7 @@ impl<'a> Inventory<'a> {
             self.compose_services.extend(keys.map(String::as_str));
         }
         self.unused_volumes.extend(survey.unused_volumes.iter().take(ITEMS_MAX));
-
-        if let Some(volumes) = &survey.task_volumes {
-            self.task_volumes.insert(node, volumes);
-        } else {
-            self.outdated_nodes.insert(node);
-        }
+        self.task_volumes.insert(node, &survey.task_volumes);
     }
 
     /// Returns for each deployed slot of the service the task that has its files.
@@ -288,7 +280,7 @@ impl<'a> Inventory<'a> {
             return Vec::new();
         }
 
-        // A task that has ended no longer reports its volume. A node of 0.2.0 ignores the label.
+        // A task that has ended no longer reports its volume.
         let mut tasks = self.slot_holders(spec);
         tasks.retain(|task| {
             let template = self.state.spec(task.spec);

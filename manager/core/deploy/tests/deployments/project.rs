@@ -40,12 +40,7 @@ impl Fixture {
                 .collect();
             fixture.surveys.insert(
                 node(number),
-                Ok(NodeSurvey {
-                    folder_inode: Some(0),
-                    sources,
-                    task_volumes: Some([].into()),
-                    ..Default::default()
-                }),
+                Ok(NodeSurvey { folder_inode: Some(0), sources, ..Default::default() }),
             );
         }
         fixture
@@ -663,7 +658,7 @@ fn the_plan_names_each_service_whose_task_can_end() {
     }
 }
 
-/// Stores `shop_s0` as release 0.2.0 did. Its task runs on n2, and has an anonymous volume.
+/// Stores `shop_s0` without the labels of `--compose`. Its task on n2 has an anonymous volume.
 fn deployed_without_labels() -> (Fixture, TaskId) {
     let mut fixture = Fixture::with_data(&[]);
     let old = fixture.parse(LAPTOP, "");
@@ -686,7 +681,7 @@ fn an_older_stack_keeps_its_containers_and_their_anonymous_volumes() {
     let (mut fixture, task) = deployed_without_labels();
     let name = "a".repeat(64);
     let volumes = [("/data".to_owned(), name.clone())].into();
-    fixture.survey(2).task_volumes = Some([(task, volumes)].into());
+    fixture.survey(2).task_volumes = [(task, volumes)].into();
     let old = fixture.parse(LAPTOP, "");
 
     let mut new = old.clone();
@@ -703,16 +698,14 @@ fn an_older_stack_keeps_its_containers_and_their_anonymous_volumes() {
 
 #[test]
 fn a_task_is_irreplaceable_while_its_node_cannot_list_its_anonymous_volume() {
-    for survey in [Err("down".to_owned()), Ok(NodeSurvey::default())] {
-        let (mut fixture, task) = deployed_without_labels();
-        fixture.surveys.insert(node(2), survey);
+    let (mut fixture, task) = deployed_without_labels();
+    fixture.surveys.insert(node(2), Err("down".to_owned()));
 
-        let mut stack = fixture.parse(LAPTOP, "");
-        let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
+    let mut stack = fixture.parse(LAPTOP, "");
+    let plan = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys);
 
-        assert!(plan.irreplaceable_tasks[&task].contains("node n2 cannot list"));
-        assert!(plan.errors.is_empty() && !replaces_task(&fixture.view.state, task));
-    }
+    assert!(plan.irreplaceable_tasks[&task].contains("node n2 cannot list"));
+    assert!(plan.errors.is_empty() && !replaces_task(&fixture.view.state, task));
 }
 
 #[test]

@@ -60,10 +60,9 @@ pub(super) fn check_probes(inputs: &Observations<'_>, service: &Service) -> Opti
         .find(|task| task.is_available() && task.status.claimed_role.is_none())?;
 
     let (cause, advice) = match TaskProof::for_service_label(state, silent, PRIMARY_LABEL) {
-        Ok(_) => (
-            "the probe gets no response, or the agent is older than release 0.3".to_owned(),
-            "Read the log of the agent on that node.",
-        ),
+        Ok(_) => {
+            ("the probe gets no response".to_owned(), "Read the log of the agent on that node.")
+        }
         Err(denial) => {
             let refusal = format!("the probe is refused: {}", denial.0.replace('\n', " "));
             (to_redacted_sentence(inputs.view, &refusal), "")

@@ -171,10 +171,6 @@ impl<'a> PlacementRequest<'a> {
     }
 
     fn check_bound_ports(&self, node: &Node) -> Result<(), Filter> {
-        // COMPAT_0_2: A manager of 0.2 accepts an agent of 0.1, which would omit these ports.
-        if node.api.description.engine.outdated_agent && !self.template.bound_addresses.is_empty() {
-            return Err(Filter::OutdatedAgent);
-        }
         if self.host_addresses.iter().all(|address| node.host_addresses.contains(address)) {
             Ok(())
         } else {

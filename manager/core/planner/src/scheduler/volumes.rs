@@ -15,8 +15,8 @@ use crate::{
     slots::SlotKey,
     specs::{project_node::find_project_node, template::Templates},
     volumes::{
-        anonymous::has_slot_volumes, binding::Binding, commands::VolumeError, mounts::group_claims,
-        obstacle::VolumeObstacle, records::VolumeRecords,
+        binding::Binding, commands::VolumeError, mounts::group_claims, obstacle::VolumeObstacle,
+        records::VolumeRecords,
     },
 };
 use std::{
@@ -333,16 +333,6 @@ impl<'a> TargetCheck<'a> {
     fn place(&mut self, task: &Task, node: &Node) -> Result<(), VolumeError> {
         let Some(service) = task.service_id else { return Ok(()) };
         let Some(template) = self.templates.get(task.spec) else { return Ok(()) };
-
-        if node.api.description.engine.ignores_slot_volumes
-            && self.state.service(service).is_some_and(|own| has_slot_volumes(self.state, own))
-        {
-            return Err(VolumeError::Unfit {
-                node: node.api.description.hostname.clone(),
-                service: template.spec.service_name.clone(),
-                reason: "an anonymous volume needs release 0.3",
-            });
-        }
 
         let project_node =
             self.state.service(service).and_then(|own| find_project_node(self.state, own));

@@ -8,9 +8,9 @@
 //! A slot keeps a volume that its image no longer declares, because a rollback needs it.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, path::Path};
-use swarm_state::{AnonymousMount, Service, State, Task, Volume};
+use swarm_state::{AnonymousMount, Requirement, Service, State, Task, Volume};
 use swarm_types::{
-    Mount, NodeId, Release, SharedSpec, TaskSpec,
+    Mount, NodeId, SharedSpec, TaskSpec,
     access::stack_of,
     anonymous_volumes::{
         AnonymousOwner, SlotVolumes, anonymous_label, clean_target, has_other_mount,
@@ -26,8 +26,8 @@ const ALL_SLOTS: RangeInclusive<u64> = 0..=u64::MAX;
 pub fn keeps_anonymous_volumes(state: &State, service: &Service) -> bool {
     match anonymous_label(&service.current.spec.labels) {
         Some(AnonymousOwner::Task) => false,
-        // A leader of 0.2.0 stores the label without the version gate.
-        Some(AnonymousOwner::Slot) if state.min_release() >= Release::V0_3 => true,
+        // The version gate would reject the planner's whole batch because of one record.
+        Some(AnonymousOwner::Slot) if Requirement::ANONYMOUS_VOLUMES.is_met(state) => true,
         // A deployment has yet to write the label, or a rollback has dropped it.
         _ => records_of(state, service, ALL_SLOTS).any(|(_, own)| own.service_id == service.id),
     }

@@ -339,7 +339,6 @@ pub fn adopt_volume(
     from: &str,
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
-    require_mountable(state, name, node)?;
     require_not_set_aside(state, name)?;
 
     let replaced = find_replaced_copies(state, name, node, from)?;
@@ -366,19 +365,6 @@ pub fn adopt_volume(
         !replaced.contains(id) || copy.hostname != node.api.description.hostname
     });
     Ok([records.changes(), absent_users].concat())
-}
-
-/// An agent of 0.2.0 would start the task with an empty volume beside the anonymous one.
-fn require_mountable(state: &State, name: &str, node: &Node) -> Result<(), VolumeError> {
-    let description = &node.api.description;
-    match state.volumes().named(name).and_then(|volume| volume.anonymous.as_ref()) {
-        Some(mount) if description.engine.ignores_slot_volumes => Err(VolumeError::Unfit {
-            node: description.hostname.clone(),
-            service: mount.service.clone(),
-            reason: "an anonymous volume needs release 0.3",
-        }),
-        _ => Ok(()),
-    }
 }
 
 /// A restore has left the former files of `data` in `data.replaced.7`. Adopting that name would
@@ -439,8 +425,6 @@ pub fn adopt_slot_volume(
     slot: u64,
     now: Timestamp,
 ) -> Result<Vec<Change>, VolumeError> {
-    require_mountable(state, name, node)?;
-
     let mut absent_users = Vec::new();
     if state.volumes().named(name).is_some() {
         for (id, copy) in idle_volume(state, name)?.current_copies() {

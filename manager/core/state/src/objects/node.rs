@@ -61,8 +61,8 @@ pub struct Node {
     pub epoch_claim: Option<swarm_types::EpochClaim>,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub hosts: NodeHosts,
-    /// Whether the agent is known to read the addresses of a task when it starts the container. An
-    /// agent of 0.2.0 keeps those of the first assignment.
+    /// Each registration sets it. Without it, a leader of the previous release replaces a prepared
+    /// task instead of changing its addresses.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub accepts_address_changes: bool,
     /// The replicas that the node had when its drain began. A crash loop soon removes their old

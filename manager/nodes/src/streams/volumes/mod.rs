@@ -64,7 +64,7 @@ impl VolumeStream {
             Ok(Ok(Some(stream))) => stream,
             Ok(Ok(None)) => {
                 return Err(VolumeError::Refused(format!(
-                    "the agent of node {hostname} cannot serve volumes; upgrade it"
+                    "the agent of node {hostname} has refused the stream for its volumes"
                 )));
             }
             Ok(Err(_)) | Err(_) => return Err(broken(&hostname)),
@@ -81,7 +81,7 @@ impl VolumeStream {
     }
 }
 
-/// Returns `None` if the agent does not know the path.
+/// Returns `None` if the agent refuses the upgrade.
 async fn upgrade(stream: Box<dyn ByteStream>) -> hyper::Result<Option<Upgraded>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The loop ends with the upgrade, or when the request is dropped. The request reports its
@@ -108,10 +108,9 @@ fn classify(error: OpenError) -> VolumeError {
         OpenError::Down(_) | OpenError::NoSession(_) | OpenError::Timeout(_) => {
             VolumeError::Interrupted(error.to_string())
         }
-        OpenError::ClusterForbids
-        | OpenError::NodeForbids(_)
-        | OpenError::Unsupported(_)
-        | OpenError::UnknownNode(_) => VolumeError::Refused(error.to_string()),
+        OpenError::ClusterForbids | OpenError::NodeForbids(_) | OpenError::UnknownNode(_) => {
+            VolumeError::Refused(error.to_string())
+        }
     }
 }
 

@@ -33,7 +33,7 @@ impl Transport for SlowFollower {
         Box::pin(async {
             let position = self.requests.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(ROUND_TRIP).await;
-            // This is the encoding of release 0.1.0.
+            // All releases share this encoding.
             let response =
                 if self.conflicting_request == Some(position) { "Conflict" } else { "Success" };
             Ok(Msgpack(serde_json::json!({ "Ok": response })).into_response())

@@ -102,9 +102,7 @@ pub(super) fn start_with_slot_addresses(pass: &mut ServicePass<'_, '_>, key: Slo
         return;
     }
 
-    let is_addressable = claims.is_empty()
-        || pass.planning.node(task.node_id).is_some_and(|node| node.accepts_address_changes);
-    if has_claim(ClaimState::Blocked) || !is_addressable {
+    if has_claim(ClaimState::Blocked) {
         return replace_prepared_task(pass, key, task);
     }
 

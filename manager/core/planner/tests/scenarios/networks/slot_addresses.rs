@@ -81,42 +81,36 @@ fn a_sticky_slot_keeps_its_addresses_through_every_replacement() {
         },
     ];
 
-    for is_new_agent in [true, false] {
-        let (mut world, _) = database();
-        world.edit_node("n1", |node| node.accepts_address_changes = is_new_agent);
-        let first = addresses(&mut world, "db.1");
+    let (mut world, _) = database();
+    let first = addresses(&mut world, "db.1");
 
-        for (index, event) in events.iter().enumerate() {
-            let old = world.newest("db.1").id;
+    for (index, event) in events.iter().enumerate() {
+        let old = world.newest("db.1").id;
 
-            event(&mut world);
+        event(&mut world);
 
-            assert_eq!(addresses(&mut world, "db.1"), first, "{index} {is_new_agent}");
-            assert_ne!(world.newest("db.1").id, old, "{index} {is_new_agent}");
-        }
+        assert_eq!(addresses(&mut world, "db.1"), first, "{index}");
+        assert_ne!(world.newest("db.1").id, old, "{index}");
     }
 }
 
 #[test]
 fn a_prepared_successor_starts_only_after_the_end_of_its_predecessor() {
-    for is_new_agent in [true, false] {
-        let (mut world, _) = database();
-        world.edit_node("n1", |node| node.accepts_address_changes = is_new_agent);
-        let first = addresses(&mut world, "db.1");
-        world.image("db", "image:2");
-        world.step();
-        world.report("db.1", TaskState::Ready);
-        world.step();
+    let (mut world, _) = database();
+    let first = addresses(&mut world, "db.1");
+    world.image("db", "image:2");
+    world.step();
+    world.report("db.1", TaskState::Ready);
+    world.step();
 
-        // The usual wait for a predecessor ends after a minute.
-        world.advance(90);
-        world.step();
+    // The usual wait for a predecessor ends after a minute.
+    world.advance(90);
+    world.step();
 
-        let prepared = world.newest("db.1");
-        assert_eq!(prepared.desired_state, TaskState::Ready);
-        assert_eq!(addresses(&mut world, "db.1"), first);
-        assert_eq!(world.newest("db.1").id == prepared.id, is_new_agent);
-    }
+    let prepared = world.newest("db.1");
+    assert_eq!(prepared.desired_state, TaskState::Ready);
+    assert_eq!(addresses(&mut world, "db.1"), first);
+    assert_eq!(world.newest("db.1").id, prepared.id);
 }
 
 #[test]

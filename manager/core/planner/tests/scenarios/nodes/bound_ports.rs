@@ -4,16 +4,14 @@ use crate::world::{World, label};
 use swarm_types::bound_ports::PUBLISH_LABEL;
 
 #[test]
-fn a_node_takes_one_task_and_only_with_an_agent_that_knows_the_label() {
-    let mut world = World::with_nodes(2);
-    world.edit_node("n1", |node| node.api.description.engine.outdated_agent = true);
-    let mut world = world
-        .service_with("db", 2, label(PUBLISH_LABEL, "127.0.0.1:5432:5432,[::1]:5432:5432"))
-        .settled();
-    let reason = "no suitable node (a port with an address needs release 0.2 on 1 node; host-mode port already in use on 1 node)";
+fn a_node_takes_one_task() {
+    let ports = label(PUBLISH_LABEL, "127.0.0.1:5432:5432,[::1]:5432:5432");
+
+    let world = World::with_nodes(2).service_with("db", 3, ports).settled();
+
+    let reason = "no suitable node (host-mode port already in use on 2 nodes)";
     assert_eq!(world.state.tasks().filter(|task| task.status.err == reason).count(), 1);
-    world.edit_node("n1", |node| node.api.description.engine.outdated_agent = false);
-    assert_eq!(world.settled().spread("db"), [1, 1]);
+    assert_eq!(world.spread("db"), [1, 1]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn upgraded_world() -> World {
     world.history_limit(5);
 
     let mut cluster = Cluster::clone(world.state.cluster().expect("the limit has created it"));
-    cluster.min_release = Some(Release::V0_3);
+    cluster.min_release = Some(Release::CURRENT);
     world.commit(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
     world
 }
@@ -62,20 +62,15 @@ fn a_volume_binds_its_slot_from_the_first_report() {
 }
 
 #[test]
-fn a_volume_has_backups_and_moves_only_to_a_node_that_mounts_it() {
+fn a_volume_has_backups_and_moves() {
     let mut world = labelled(1);
     let name = slot_volume_name("db", 1, "/data");
     report_volume(&mut world, "db.1");
-    world.edit_node("n2", |node| node.api.description.engine.ignores_slot_volumes = true);
     world.settle();
 
-    let adoption = adopt_volume(&world.state, &name, world.node("n2"), "", world.now);
-    let refusal = start(&mut world, &name, "n2").unwrap_err();
     start(&mut world, &name, "n3").unwrap();
     advance_to(&mut world, MovePhase::Completed);
 
-    assert!(matches!(adoption, Err(VolumeError::Unfit { .. })));
-    assert!(refusal.contains("needs release 0.3"), "{refusal}");
     assert_eq!(location(&mut world, "db.1"), "n3");
     let covered = Coverage::of(&world.state).covered;
     assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.name)), [&name]);
