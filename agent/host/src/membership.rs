@@ -174,6 +174,13 @@ pub enum JoinError {
     /// The remote server is not a swarm manager.
     #[error("{0}")]
     NotManager(String),
+    #[error(
+        "the manager is too old for this host of release {current}: upgrade the swarm to release \
+         {oldest} first",
+        current = swarm_types::Release::CURRENT,
+        oldest = swarm_types::Release::OLDEST_PEER
+    )]
+    OutdatedManager,
     #[error(transparent)]
     Clock(#[from] ClockFault),
     #[error("{JOIN_TIMEOUT}")]

@@ -49,6 +49,8 @@ pub struct ServerState {
     pub refusal: Mutex<Option<(StatusCode, String, Option<ErrorCode>)>>,
     /// How far the manager's clock is behind that of this host.
     pub behind: Mutex<Duration>,
+    /// Whether the manager is older than the oldest peer.
+    pub is_outdated: Mutex<bool>,
     requests: Mutex<Vec<String>>,
     new_sessions: mpsc::UnboundedSender<SessionPeer>,
 }
@@ -102,6 +104,7 @@ impl FakeCluster {
         let shared = Arc::new(ServerState {
             cluster_id,
             manager_id,
+            is_outdated: Mutex::new(false),
             worker_token: JoinToken::generate(digest).expect("randomness"),
             manager_token: JoinToken::generate(digest).expect("randomness"),
             renew_as: Mutex::new(Role::Worker),
@@ -252,6 +255,9 @@ impl ServerState {
                 reply(StatusCode::OK, self.ca.cert_pem().to_owned())
             }
             calls::IssueCertificate::PATH => self.issue(request, addr).await,
+            calls::CheckHistory::PATH if !*self.is_outdated.lock().expect("not poisoned") => {
+                reply(StatusCode::OK, swarm_types::msgpack::to_vec(&()).expect("encodes"))
+            }
             calls::RenewCertificate::PATH => self.renew(request, peer).await,
             calls::RenewExpiredCertificate::PATH => {
                 reply(StatusCode::FORBIDDEN, r#"{"message":"the window is closed"}"#)

@@ -157,9 +157,10 @@ impl From<JoinError> for ApiError {
             JoinError::Refused { status, .. } => {
                 StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
             }
-            JoinError::NotManager(_) | JoinError::Clock(_) | JoinError::State(_) => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
+            JoinError::NotManager(_)
+            | JoinError::OutdatedManager
+            | JoinError::Clock(_)
+            | JoinError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }

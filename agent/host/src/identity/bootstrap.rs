@@ -118,7 +118,14 @@ async fn issue(
 ) -> Result<(IssueResponse, Connection), JoinError> {
     let mut backoff = ISSUE_BACKOFF;
     loop {
-        match manager_requests::issue(remote, roots, request).await {
+        // The check comes first, because a certificate leaves a node in the state of the swarm.
+        let attempt = match manager_requests::is_outdated(remote, roots).await {
+            Ok(true) => return Err(JoinError::OutdatedManager),
+            Ok(false) => manager_requests::issue(remote, roots, request).await,
+            Err(error) => Err(error),
+        };
+
+        match attempt {
             Ok(issued) => return Ok(issued),
             Err(error) if is_retryable(&error) => {
                 tracing::warn!(%error, "the swarm cannot issue a certificate yet");

@@ -1,6 +1,7 @@
 //! The requests on port 2377 with which a node joins, renews its certificate and leaves.
 
 use bytes::Bytes;
+use http::StatusCode;
 use std::sync::Arc;
 use swarm_pki::{LiveIdentity, NodeIdentity, RootBundle};
 use swarm_protocol::{
@@ -41,21 +42,32 @@ pub(super) fn manager_id(connection: &Connection) -> Option<NodeId> {
     NodeId::parse(&connection.peer_identity()?.node_id).ok()
 }
 
+/// Whether the manager is older than [`Release::OLDEST_PEER`](swarm_types::Release::OLDEST_PEER).
+/// No manager tells its version to a host without a certificate, but such a one lacks this call.
+pub(super) async fn is_outdated(addr: &str, roots: &RootBundle) -> Result<bool, RpcError> {
+    let mut connection = connect_anonymously(addr, roots).await?;
+
+    match connection.call::<calls::CheckHistory>(&HistoryMarks::default()).await {
+        Ok(()) => Ok(false),
+        Err(RpcError::Status { status, .. }) if status == StatusCode::NOT_FOUND => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
 /// Requests the first certificate. Also returns the connection.
 pub async fn issue(
     addr: &str,
     roots: &RootBundle,
     request: &IssueRequest,
 ) -> Result<(IssueResponse, Connection), RpcError> {
-    let mut connection = Connection::open(
-        addr,
-        swarm_pki::client_config_ca(roots).into(),
-        swarm_pki::ca_server_name(),
-        ConnectOptions::AGENT,
-    )
-    .await?;
+    let mut connection = connect_anonymously(addr, roots).await?;
     let issued = connection.call::<calls::IssueCertificate>(request).await?;
     Ok((issued, connection))
+}
+
+async fn connect_anonymously(addr: &str, roots: &RootBundle) -> Result<Connection, RpcError> {
+    let tls = swarm_pki::client_config_ca(roots).into();
+    Connection::open(addr, tls, swarm_pki::ca_server_name(), ConnectOptions::AGENT).await
 }
 
 /// Fails if the history of the manager lacks what this node has seen. It precedes each request to a

@@ -57,8 +57,12 @@ async fn the_token_decides_the_role_and_everything_is_saved() {
         );
     }
     assert_eq!(
-        cluster.requests()[..2],
-        ["GET /ca/root by anonymous", "POST /ca/issue by anonymous"]
+        cluster.requests()[..3],
+        [
+            "GET /ca/root by anonymous",
+            "POST /history/check by anonymous",
+            "POST /ca/issue by anonymous"
+        ]
     );
 }
 
@@ -71,6 +75,17 @@ async fn nothing_is_sent_to_a_cluster_with_another_root() {
     let expected = other.shared.ca.roots().digest().hex();
     assert_eq!(refused, format!("remote CA does not match fingerprint. Expected: {expected}"));
     assert_eq!(cluster.requests(), ["GET /ca/root by anonymous"]);
+}
+
+#[tokio::test]
+async fn an_outdated_manager_is_refused_before_it_records_a_node() {
+    let cluster = FakeCluster::start().await;
+    *cluster.shared.is_outdated.lock().expect("not poisoned") = true;
+
+    let error = join(&cluster, &cluster.shared.worker_token).await.expect_err("is refused");
+
+    assert!(matches!(error, JoinError::OutdatedManager), "{error}");
+    assert!(!cluster.requests().iter().any(|request| request.contains("/ca/issue")));
 }
 
 #[tokio::test]
@@ -91,7 +106,7 @@ async fn a_cluster_without_a_leader_is_waited_for() {
     let to = cluster.addr.to_string();
     let token = cluster.shared.worker_token.clone();
     let joining = tokio::spawn(async move { bootstrap(&plan(&to, &token)).await });
-    swarm_agent_peers::until("a request is refused", || cluster.requests().len() >= 2).await;
+    swarm_agent_peers::until("a request is refused", || cluster.requests().len() >= 3).await;
     *cluster.shared.refusal.lock().expect("not poisoned") = None;
     with_timeout("joining", joining).await.expect("no panic").expect("joins");
 }
