@@ -3301,11 +3301,9 @@ components:
         Keep:
           type: string
         MinAge:
-          description: No snapshot expires before this age, in nanoseconds. Release 0.2.0 sends none.
+          description: No snapshot expires before this age, in nanoseconds.
           minimum: 0
-          type:
-          - integer
-          - 'null'
+          type: integer
         NextRunAt:
           description: Null while backups are disabled or another swarm owns the target, and in a rehearsal.
           format: date-time
@@ -3313,7 +3311,7 @@ components:
           - string
           - 'null'
         Owner:
-          description: Null while backups are disabled, and in a rehearsal. Release 0.2.0 sends none.
+          description: Null while backups are disabled, and in a rehearsal.
           enum:
           - pending
           - this swarm
@@ -6269,7 +6267,7 @@ components:
           - string
           - 'null'
         MayExit:
-          description: Whether a task of the current spec may exit with 0. A manager of 0.2.0 omits this.
+          description: Whether a task of the current spec may exit with 0.
           type:
           - boolean
           - 'null'

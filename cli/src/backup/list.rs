@@ -100,8 +100,8 @@ fn describe_settings(settings: Option<BackupSettingsStatus>) -> String {
 
     let target = if url.is_empty() { url } else { format!(" to {url}") };
     let floor = match min_age {
-        None | Some(0) => String::new(),
-        Some(nanos) => {
+        0 => String::new(),
+        nanos => {
             format!(" No snapshot expires within {}.", format_duration(Duration::from_nanos(nanos)))
         }
     };

@@ -37,7 +37,7 @@ fn start_daemon() -> FakeDaemon {
         let body = match request.route.as_str() {
             "GET /swarm/backups" => json!({"Sources": []}),
             "POST /swarm/backups/enable" => {
-                json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "NextRunAt": TIME})
+                json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "MinAge": 0, "NextRunAt": TIME})
             }
             "POST /swarm/backups/run" => json!({"ID": id}),
             _ => {

@@ -58,7 +58,7 @@ pub struct BackupSettingsStatus {
     pub timezone: String,
     pub keep: Retention,
     /// No snapshot expires before this age, in nanoseconds.
-    pub min_age: Option<u64>,
+    pub min_age: u64,
     /// Null while backups are disabled or another swarm owns the target, and in a rehearsal.
     pub next_run_at: Option<Timestamp>,
     /// Null while backups are disabled, and in a rehearsal.

@@ -128,7 +128,7 @@ pub fn describe_backup_settings(
         schedule: settings.schedule.clone(),
         timezone: settings.timezone.clone(),
         keep: settings.retention,
-        min_age: Some(u64::try_from(settings.min_age.as_nanos()).unwrap_or(u64::MAX)),
+        min_age: u64::try_from(settings.min_age.as_nanos()).unwrap_or(u64::MAX),
         next_run_at: if is_scheduled { next_run_at(settings, now) } else { None },
         owner,
         restored_from: settings.ownership.restored_from,
