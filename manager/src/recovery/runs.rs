@@ -1,6 +1,4 @@
 //! Stores the runs of this manager in a file, by which nodes recognize a copy of its disk.
-//!
-//! Release 0.2.0 leaves the file alone, so it is still true after a downgrade and an upgrade.
 
 use futures_util::FutureExt as _;
 use std::{

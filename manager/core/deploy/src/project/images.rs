@@ -156,13 +156,6 @@ impl Tag {
             return None;
         }
 
-        // A client of 0.2.0 puts the result of its look-up into the spec.
-        let lookup = project.image_lookups.get(line).cloned().or_else(|| {
-            let digest = digest_of(image_of(spec))?.to_owned();
-            let registry = RegistryImage { digest, platforms: platforms_of(spec) };
-            Some(ImageLookup { registry: Some(registry), nodes: None })
-        });
-
         let policy = match project.pull_policies.get(&spec.name).copied().unwrap_or_default() {
             // As in `docker compose pull`, these images come from no registry.
             policy @ (PullPolicy::Never | PullPolicy::Build) => policy,
@@ -170,6 +163,7 @@ impl Tag {
             policy => policy,
         };
 
+        let lookup = project.image_lookups.get(line).cloned();
         let known = images.find(&spec.name, &reference);
         Some(Self { line: line.clone(), reference, policy, lookup, known })
     }

@@ -1,7 +1,6 @@
 //! Lists what is wrong now, with causes and advice.
 
 mod alerts;
-mod backup_files;
 mod backup_owner;
 mod backups;
 mod blocked_jobs;
@@ -62,7 +61,6 @@ const RULES: &[(&str, Rule)] = &[
     ("backup", Rule::Cluster(backups::check_sources)),
     ("backup-coverage", Rule::Cluster(backups::check_coverage)),
     ("backup-owner", Rule::Cluster(backup_owner::check_owner)),
-    ("backup-schedule", Rule::Cluster(backup_files::check_last_file)),
     ("backup-slow", Rule::Cluster(backups::check_slow_steps)),
     ("backup-share", Rule::Cluster(backups::check_shares)),
     ("backup-versions", Rule::Cluster(backups::check_versions)),

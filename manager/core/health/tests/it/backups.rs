@@ -5,10 +5,10 @@ use std::time::Duration;
 use swarm_health::{SlowBackup, describe_backup_run, list_backups};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupRun, BackupRunKind, BackupSettings, BackupSnapshot,
-    BackupSource, BackupSubject, Cluster, DataLocation, DeletionEffect, Object,
+    BackupSource, BackupSubject, DataLocation, DeletionEffect, Object, Requester,
 };
 use swarm_types::{
-    BackupRunId, BackupSourceId, ClusterId, Driver, Mount, MountType, TaskState, Version,
+    BackupRunId, BackupSourceId, Driver, Mount, MountType, TaskState, Version,
     backups::{BackupKey, BackupTarget, status::BackupCondition},
 };
 
@@ -47,19 +47,6 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
 fn failed_attempt() -> BackupAttempt {
     let failure = BackupFailure { since: START, count: 1, error: "s3://bucket is gone".into() };
     BackupAttempt { ended_at: START, failure: Some(failure) }
-}
-
-#[test]
-fn files_that_are_no_longer_saved_are_reported() {
-    let mut world = World::new();
-    let api = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), START);
-    let old = Cluster::new(api, String::new());
-
-    world.put(Object::Cluster(Cluster { backed_up_at: Some(START), ..old }.into()));
-
-    assert_eq!(world.report(DAY + HOUR), "");
-    assert_eq!(world.report(2 * DAY), "Warning backup-schedule: The swarm gets no more backups");
-    assert_eq!(world.report(20 * DAY), "");
 }
 
 #[test]
@@ -256,7 +243,7 @@ fn a_run_warns_of_a_port_on_the_address_of_a_host() {
         started_at: START,
         ended_at: Some(START),
         results: view.state.backups().sources().map(|source| (source.id, Some(Ok(())))).collect(),
-        requester: Default::default(),
+        requester: Requester::Cluster,
     };
     let status = describe_backup_run(&view, &run, |_| None, START).unwrap();
 

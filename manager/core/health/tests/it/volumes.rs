@@ -59,7 +59,7 @@ fn a_recovery_that_has_yielded_to_the_returned_host_is_no_problem() {
         kind: RestoreKind::Recovery,
         origin: world.node("n1").id(),
         snapshots: [].into(),
-        requester: Requester::default(),
+        requester: Requester::Cluster,
         members: None,
     };
 

@@ -77,11 +77,9 @@ impl Task {
         // The task may return during a later operation.
         self.ignores_quorum = false;
         self.deferred_stop = None;
-        // A manager of 0.2.0 drops `absent`. This mark keeps the task out of its network tables.
-        self.awaits_sidecar = self.primary.is_none();
     }
 
-    /// Does nothing to a task that is not absent.
+    /// Also ends a wait for a sidecar. Does nothing to a task that is not absent.
     pub fn end_absence(&mut self) {
         if std::mem::take(&mut self.absent) {
             self.awaits_sidecar = false;

@@ -7,7 +7,7 @@ use crate::streams::{
         BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, RestoreOrder,
         VolumeRestorer, label_state_backup, write_state_backup,
     },
-    volumes::{ProvenRequest, STALL_TIMEOUT, VolumeStream, confirm_volumes},
+    volumes::{ProvenRequest, VolumeStream, confirm_volumes},
 };
 use futures_util::TryFutureExt as _;
 use std::{
@@ -28,9 +28,6 @@ use swarm_types::Timestamp;
 use tokio::time::{Instant, timeout};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// An agent of 0.2.0 sends no heartbeat while a dump command is silent, and waits 50 minutes for
-/// it.
-const DUMP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// A node reads the description of a snapshot, and then its data.
 const TRANSFERS_PER_RESTORE: usize = 2;
 
@@ -120,14 +117,13 @@ async fn save_from_node(
     data: &[&DataOrder],
 ) -> Result<Vec<Snapshot>, VolumeError> {
     let started_at = Instant::now();
-    let silence_max = if request.is_dump() { DUMP_TIMEOUT } else { STALL_TIMEOUT };
     let mut stream = VolumeStream::open(streams, request).await?;
-    let mut step = wait_for_step(&mut stream.reader, silence_max).await?;
+    let mut step = wait_for_step(&mut stream.reader).await?;
 
     let mut time = order.time;
     let mut preloaded = vec![0; data.len()];
     for (data, preloaded_bytes) in data.iter().zip(&mut preloaded) {
-        // A dump has no preload, and neither has an agent of 0.2.0.
+        // A dump has no preload.
         if step != NodeStep::Preload {
             break;
         }
@@ -142,7 +138,7 @@ async fn save_from_node(
 
         // The frozen copy counts no bytes, so it needs the time limit of a start.
         data.destination.progress_tx.send_replace(Progress::default());
-        step = wait_for_step(&mut stream.reader, silence_max).await?;
+        step = wait_for_step(&mut stream.reader).await?;
     }
 
     let mut snapshots = Vec::new();
@@ -161,7 +157,7 @@ async fn save_from_node(
         data.charge_budget(snapshot.added_bytes.saturating_sub(preloaded_bytes));
         snapshots.push(snapshot);
 
-        step = wait_for_step(&mut stream.reader, STALL_TIMEOUT).await?;
+        step = wait_for_step(&mut stream.reader).await?;
     }
 
     if step == NodeStep::End { Ok(snapshots) } else { Err(VolumeError::unexpected_message()) }
@@ -192,7 +188,7 @@ async fn restore_on_node(
     let earlier_bytes = copied_bytes.load(Relaxed);
 
     for _ in 0..TRANSFERS_PER_RESTORE {
-        match wait_for_step(&mut stream.reader, STALL_TIMEOUT).await? {
+        match wait_for_step(&mut stream.reader).await? {
             NodeStep::Transfer => {}
             NodeStep::End => return Ok(()),
             NodeStep::Preload => return Err(VolumeError::unexpected_message()),

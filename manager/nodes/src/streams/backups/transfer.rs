@@ -56,12 +56,9 @@ pub(super) enum NodeStep {
     End,
 }
 
-pub(super) async fn wait_for_step(
-    reader: &mut MessageReader,
-    silence_max: Duration,
-) -> Result<NodeStep, VolumeError> {
+pub(super) async fn wait_for_step(reader: &mut MessageReader) -> Result<NodeStep, VolumeError> {
     loop {
-        let received = timeout(silence_max, reader.next_frame()).await;
+        let received = timeout(STALL_TIMEOUT, reader.next_frame()).await;
         match received.map_err(|_| silent(&reader.hostname))? {
             Ok((Message::Heartbeat, _)) => {}
             Ok((Message::Transfer, _)) => return Ok(NodeStep::Transfer),
