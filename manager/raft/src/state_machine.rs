@@ -173,7 +173,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let batches = proposal.take().map_err(io::Error::other)?;
-                    let applied = self.state.apply(index, batches);
+                    let applied =
+                        swarm_state::upgrade::apply_entry(&mut self.state, index, batches);
                     if let Some(cluster) = self.state.cluster() {
                         cluster.check_release().map_err(io::Error::other)?;
                     }

@@ -6,9 +6,9 @@ use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
 use swarm_planner::volumes::{
-    awaits_copy_search, awaits_volume_search, confirm_copies, derive_missing_replacements,
-    end_copy_search, list_copies_to_confirm, prune_volume_records, record_search,
-    release_unused_copies, volumes_to_search,
+    awaits_copy_search, awaits_volume_search, confirm_copies, end_copy_search,
+    list_copies_to_confirm, prune_volume_records, record_search, release_unused_copies,
+    volumes_to_search,
 };
 use swarm_state::{Event, Object};
 use swarm_store::{ProposeError, Store};
@@ -122,11 +122,9 @@ impl Controller for VolumeRecords {
             }
         }
 
-        for plan in [release_unused_copies, derive_missing_replacements] {
-            let changes = plan(&store.state());
-            if !changes.is_empty() {
-                store.propose_in_parts(Actor::Planner, changes).await?;
-            }
+        let releases = release_unused_copies(&store.state());
+        if !releases.is_empty() {
+            store.propose_in_parts(Actor::Planner, releases).await?;
         }
 
         let names = volumes_to_search(&store.state());

@@ -14,8 +14,8 @@ pub const FILE: &str = "member.json";
 ///
 /// A release writes a higher `format` to the member file before it stores anything that the
 /// previous release cannot read. The previous release could not otherwise distinguish a new cipher
-/// or snapshot header from damage. Format 2 keeps large log entries outside sled.
-const DIRECTORY_FORMAT: u32 = 2;
+/// or snapshot header from damage. `upgrade.rs` lists the formats.
+pub(super) const DIRECTORY_FORMAT: u32 = 2;
 
 declare_record! {
     /// The log and the vote belong to the Raft id in this file.
@@ -29,7 +29,6 @@ declare_record! {
 
 #[derive(Serialize, Deserialize)]
 struct WithFormat<T> {
-    /// Absent in format 1.
     format: Option<u32>,
     #[serde(flatten)]
     fields: T,
@@ -89,11 +88,9 @@ impl MemberFile {
         MEMBER.save(&dir.join(FILE), &file)
     }
 
-    /// Saves the file if an earlier release wrote it. Must precede any other write to the
-    /// directory.
-    pub fn raise_format(&self, dir: &Path) -> io::Result<()> {
-        let stored_format = MEMBER.load(&dir.join(FILE))?.and_then(|file| file.format).unwrap_or(1);
-        if stored_format < DIRECTORY_FORMAT { self.save(dir) } else { Ok(()) }
+    /// Returns the format that the file names.
+    pub(super) fn load_format(dir: &Path) -> io::Result<Option<u32>> {
+        Ok(MEMBER.load(&dir.join(FILE))?.and_then(|file| file.format))
     }
 }
 

@@ -10,3 +10,4 @@ pub mod rebuild;
 mod rehearsal;
 pub mod restore;
 pub mod runs;
+mod upgrade;

@@ -76,7 +76,8 @@ pub fn ensure_member(
         Ok(Some(mut member))
             if member.finished || member.rebuild.is_some() || founder.is_none() =>
         {
-            member.raise_format(dir).context("could not write the member file")?;
+            super::upgrade::convert_directory(dir, &member)
+                .context("could not write the member file")?;
             move_damaged_state(dir, &mut member)?;
             return Ok(member);
         }

@@ -162,7 +162,7 @@ impl StoredValue {
     }
 }
 
-async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
+pub(super) async fn load_state(dir: &Path, unlock_key: &UnlockKey) -> Result<State> {
     let keys = Keys::open(dir, Some(&Kek::from_bytes(*unlock_key.as_bytes())))?;
     let mut log = RaftLog::<TypeConfig>::open(dir, &keys).await?;
     assert!(log.read_vote().await?.is_some());

@@ -5,6 +5,7 @@ mod autoscaler;
 mod certificates;
 mod deployer;
 mod golden;
+mod upgrade;
 
 use axum::{
     Router,

@@ -16,7 +16,7 @@ pub struct AuditRecord {
     /// `(local-ui)` for their login links, or `(unknown)`.
     pub user: String,
     /// The clients with which the user shares its space in the log, such as `admins` or
-    /// `users:shop`. Release 0.1 wrote none.
+    /// `users:shop`. Empty if it is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
     /// The client's IP address, its uid on a local socket, or its task.

@@ -18,8 +18,8 @@ pub struct StackPolicy {
     /// then isolate all its services.
     pub restricted: bool,
     pub grants: Grants,
-    /// The paths of the binds that were granted since release 0.3. A node mounts one for a
-    /// restricted task only if root alone can replace its components.
+    /// The paths of the binds that a node mounts for a restricted task only if root alone can
+    /// replace their components. Each new grant of a bind adds its path.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub protected_binds: BTreeSet<String>,
     /// The limits. A resource without an entry is unlimited.
@@ -181,8 +181,7 @@ text_enum!(
         Networks = "networks",
         SecretBytes = "secret-bytes",
         ConfigBytes = "config-bytes",
-        /// Only a [`StackPolicyUpdate`] names it, because release 0.2.0 cannot read a policy or a
-        /// status with this word.
+        /// Only a [`StackPolicyUpdate`] names it. A policy has it in [`StackPolicy::backup_bytes`].
         BackupBytes = "backup-bytes",
     }
 );

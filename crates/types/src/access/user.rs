@@ -259,7 +259,7 @@ pub struct CredentialOrigin {
     /// The issuer, and the issuers of its credential. The credential has only the rights that all
     /// of them have now.
     pub issuers: Vec<Issuer>,
-    /// False if the chain starts at a credential of release 0.1, which recorded no issuer.
+    /// False if the chain starts at a credential whose issuer is unknown.
     pub complete: bool,
 }
 

@@ -85,7 +85,7 @@ text_enum! {
 #[serde(rename_all = "PascalCase", default)]
 pub struct StackSource {
     pub text: String,
-    /// The client that has sent the text. The manager sets it. Empty for a text from release 0.1.0.
+    /// The client that has sent the text. The manager sets it. Empty if it is unknown.
     pub author: String,
     /// False if a deployer other than the reader may have chosen the text, which need not match the
     /// deployed services. The manager sets it.

@@ -110,13 +110,7 @@ impl StatefulSteps for UpdateSwarm {
     }
 
     fn check(&self, _: &Committer, state: &State, cluster: &Cluster) -> ApiResult<Vec<Guard>> {
-        // A cluster that an earlier release stored has no `spec_version`.
-        let oldest = if cluster.spec_version == Version::default() {
-            cluster.api.version
-        } else {
-            cluster.spec_version
-        };
-        if !(oldest..=cluster.api.version).contains(&self.version) {
+        if !(cluster.spec_version..=cluster.api.version).contains(&self.version) {
             return Err(ApiError::OutOfSequence);
         }
 

@@ -101,9 +101,8 @@ pub fn check_promotion(user: &User, rights: &Rights, now: Timestamp) -> Result<(
     if may_exceed && user.unexpired_credentials(now).any(|credential| !credential.origin.complete) {
         let name = &user.name;
         return Err(Denial(format!(
-            "release 0.1 has not recorded the issuer of a credential of user {name}, who would \
-             gain these rights too; an admin of the cluster first replaces it with \
-             `swarm user rotate {name}`"
+            "a credential of user {name} has an unknown issuer, who would gain these rights too; \
+             an admin of the cluster first replaces it with `swarm user rotate {name}`"
         )));
     }
 

@@ -103,7 +103,7 @@ pub fn update_policy(
     if unlimited.contains(&QuotaResource::BackupBytes) {
         policy.backup_bytes = Some(u64::MAX);
     }
-    // Release 0.2.0 could not read the policy with this resource in its quota.
+    // The stored quota has only the resources that specs take.
     if let Some(bytes) = policy.quota.remove(&QuotaResource::BackupBytes) {
         policy.backup_bytes = Some(bytes);
     }
@@ -146,8 +146,8 @@ fn binds(grants: &Grants) -> impl Iterator<Item = Bind> {
     grants.values(GrantKind::Bind).filter_map(Bind::parse)
 }
 
-/// A script that repeats a grant of release 0.2 protects nothing, because the nodes could then
-/// reject the tasks of a running stack.
+/// A script that repeats a grant changes nothing. Otherwise the nodes could begin to reject the
+/// tasks of a running stack.
 fn protect_new_binds(policy: &mut StackPolicy, former: &[Bind], added: &Grants) {
     for bind in binds(added) {
         let was_granted = former

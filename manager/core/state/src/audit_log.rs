@@ -14,8 +14,8 @@ const BYTES_MAX: usize = 8 << 20;
 /// Other groups displace no record of the cluster's admins within this size. One user may be the
 /// admin of hundreds of stacks.
 const ADMIN_BYTES_RESERVED: usize = BYTES_MAX / 2;
-/// The memory of a record beside its texts. It includes the group, so that release 0.1 counts the
-/// same size.
+/// The memory of a record beside its texts. It includes the group. Like the limit, it must be the
+/// same on all managers.
 const RECORD_BYTES: usize = 256;
 
 /// Invariant: no group and no author is without records.
@@ -63,10 +63,7 @@ impl AuditLog {
         self.bytes += bytes;
         self.last_sequence = record.sequence;
 
-        // The records of release 0.1 form one group, except those of the local sockets.
-        let name =
-            if record.user.starts_with("(local") { AuditRecord::ADMINS } else { &record.group };
-        let group = self.groups.entry(name.into()).or_default();
+        let group = self.groups.entry(record.group.as_str().into()).or_default();
         group.bytes += bytes;
 
         let author = group.authors.entry(record.author().into()).or_default();
@@ -144,7 +141,8 @@ mod tests {
                 .map(|user| log.after(0).iter().filter(|record| record.user == user).count())
         };
         for (group, user) in
-            [(AuditRecord::ADMINS, "root"), ("", "(local)"), ("users:blog", "ann")].repeat(20)
+            [(AuditRecord::ADMINS, "root"), (AuditRecord::ADMINS, "(local)"), ("users:blog", "ann")]
+                .repeat(20)
         {
             append(group, user);
         }

@@ -113,11 +113,11 @@ pub struct BackupSource {
     /// The snapshots that the next prune deletes. A prune without any still frees the data of
     /// earlier ones.
     pub deletable: Option<BTreeSet<String>>,
-    /// The cluster's retention when [`BackupSnapshot::kept_until`] was last computed. `None` in a
-    /// record of 0.2.0.
+    /// The cluster's retention when [`BackupSnapshot::kept_until`] was last computed. `None` until
+    /// the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dated_under: Option<Retention>,
-    #[serde(default = "RepositoryUsage::inherited")]
+    #[serde(default = "crate::upgrade::unmeasured_usage")]
     pub usage: RepositoryUsage,
 }
 
@@ -127,7 +127,7 @@ pub struct BackupSource {
 pub struct RepositoryUsage {
     /// The size of all its files at the last measurement.
     pub bytes: u64,
-    /// The size that release 0.2.0 has left. `None` until it is measured.
+    /// The size that it had before any limit applied to it. `None` until it is measured.
     pub inherited_bytes: Option<u64>,
     /// When the next measurement is due. It is set before a backup writes, so `bytes` is exact
     /// while this is `None`.
@@ -139,12 +139,6 @@ pub struct RepositoryUsage {
 impl RepositoryUsage {
     pub const EMPTY: Self =
         Self { bytes: 0, inherited_bytes: Some(0), measure_at: None, clean_up_at: None };
-
-    /// The usage in a record of 0.2.0, which needs a measurement at once.
-    #[must_use]
-    pub fn inherited() -> Self {
-        Self { inherited_bytes: None, measure_at: Some(Timestamp::default()), ..Self::EMPTY }
-    }
 
     /// Whether the target is known to have nothing of the repository.
     #[must_use]
@@ -265,17 +259,14 @@ pub struct BackupRun {
     pub ended_at: Option<Timestamp>,
     /// `None` until the source has ended.
     pub results: BTreeMap<BackupSourceId, Option<Result<(), String>>>,
-    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    #[serde(default = "crate::upgrade::run_requester")]
     pub requester: Requester,
 }
 
 /// The client that has asked for a run or a restore. The leader does that work later, with the
 /// rights of this client.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requester {
-    /// A manager of release 0.2.0 has stored the request.
-    #[default]
-    Unrecorded,
     /// An admin of the cluster, or the leader itself.
     Cluster,
     /// Any other client, with its rights at the time of the request.

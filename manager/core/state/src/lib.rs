@@ -51,6 +51,7 @@
 //!   finds them by a hash.
 //! - `task_table.rs` counts the tasks per service and state.
 //! - `snapshot.rs` loads a state in two threads. This exception to purity affects no result.
+//! - `upgrade/` converts what earlier releases have stored.
 
 mod access;
 mod alerts;
@@ -75,6 +76,7 @@ mod sso;
 mod stacks;
 pub mod tables;
 mod task_table;
+pub mod upgrade;
 pub mod view;
 mod volumes;
 

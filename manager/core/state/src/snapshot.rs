@@ -9,6 +9,7 @@
 
 use crate::{
     AccessTables, AlertTables, BackupTables, NewerState, Object, StackTables, State, VolumeTables,
+    upgrade,
 };
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
@@ -157,7 +158,7 @@ impl State {
         Ok(counter.0)
     }
 
-    /// Reads a whole state. Never returns a partial one.
+    /// Reads a whole state of this or an earlier release. Never returns a partial one.
     pub fn read_from(input: &mut dyn Read) -> Result<Self, SnapshotError> {
         let mut format = [0];
         input.read_exact(&mut format)?;
@@ -188,6 +189,7 @@ impl State {
         })?;
 
         state.changed = header.changed.into_iter().collect();
+        upgrade::convert_state(&mut state);
         Ok(state)
     }
 }
@@ -230,10 +232,12 @@ fn write_value<T: Serialize>(out: &mut dyn Write, value: &T) -> Result<(), Snaps
 
 /// The cluster is the first object, so an older release stops before it meets an unknown kind.
 fn read_object(input: &mut dyn Read) -> Result<Object, SnapshotError> {
-    let object = read_value(input)?;
+    let mut object = read_value(input)?;
     if let Object::Cluster(cluster) = &object {
         cluster.check_release()?;
     }
+
+    upgrade::convert_object(&mut object);
     Ok(object)
 }
 

@@ -77,7 +77,7 @@ pub struct VolumeCopy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_snapshot_time: Option<Timestamp>,
     /// Set for a kept copy, and for a volume with the files that a restore or a move has set aside.
-    /// A copy that release 0.2.0 has kept may lack it.
+    /// A kept copy without it counts as the older one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replacement: Option<CopyReplacement>,
 }
@@ -173,7 +173,7 @@ pub struct VolumeRestore {
     pub origin: NodeId,
     /// By the name of the volume that gets the files.
     pub snapshots: BTreeMap<String, RestoredSnapshot>,
-    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    #[serde(default = "crate::upgrade::unknown_requester")]
     pub requester: Requester,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<MemberRestore>,

@@ -91,7 +91,7 @@ impl RestoreProof {
             origin_scope,
         };
 
-        match find_authority(state, restore, volume)? {
+        match find_authority(state, restore)? {
             RestoreAuthority::Admin => Ok(prove(MountScope::Any, MountScope::Any)),
             RestoreAuthority::SpecAuthors => {
                 let origin = find_origin(state, restore, volume)?;
@@ -188,7 +188,6 @@ enum RestoreAuthority {
 fn find_authority(
     state: &State,
     restore: &VolumeRestore,
-    volume: &str,
 ) -> Result<RestoreAuthority, ProofRefusal> {
     // The leader brings the data back after `swarm restore`.
     if restore.kind == RestoreKind::Recovery {
@@ -200,16 +199,6 @@ fn find_authority(
         // A deployer has run `swarm volume restore`, and may have lost rights since.
         Requester::Limited { client, rights } => {
             current_principal(state, client, rights).map(RestoreAuthority::Client)
-        }
-        // Release 0.2.0 has stored the request. A deployer may have sent it, if the stack has one.
-        Requester::Unrecorded => {
-            let origin = find_origin(state, restore, volume)?;
-            match state.access().policy(&origin.stack) {
-                Some(policy) if policy.restricted => {
-                    Ok(RestoreAuthority::Client(Principal::deployer("(unknown)", &policy.name)))
-                }
-                _ => Ok(RestoreAuthority::Admin),
-            }
         }
     }
 }

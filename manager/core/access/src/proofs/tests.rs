@@ -551,11 +551,7 @@ fn a_deployer_restores_only_a_plain_volume_from_the_snapshot_of_one() {
     let ci = cluster.request_of_ci();
 
     for beside in [None, Some("shop_copy")] {
-        for (requester, scope) in [
-            (&ci, own_volume()),
-            (&Requester::Unrecorded, own_volume()),
-            (&Requester::Cluster, MountScope::Any),
-        ] {
+        for (requester, scope) in [(&ci, own_volume()), (&Requester::Cluster, MountScope::Any)] {
             let moving = cluster.plan_restore(requester, "shop_data", beside);
             assert_eq!(cluster.restore_scopes(&moving), Ok([scope.clone(), scope]));
         }
@@ -604,7 +600,7 @@ fn a_recovery_writes_a_path_only_while_it_is_granted() {
     cluster.grant("shop", &[(GrantKind::Bind, "/srv/shop")]);
     cluster.run(CI, spec("shop_db", &["/srv/shop"], &[(INCLUDE_LABEL, "/0")]));
     cluster.enable_backups();
-    let mut moving = cluster.plan_restore(&Requester::Unrecorded, "/srv/shop", None);
+    let mut moving = cluster.plan_restore(&Requester::Cluster, "/srv/shop", None);
     moving.restore.as_mut().unwrap().kind = RestoreKind::Recovery;
     assert_eq!(cluster.restore_scopes(&moving), Ok([MountScope::ExactPath, MountScope::Any]));
 

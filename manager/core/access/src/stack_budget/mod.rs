@@ -28,7 +28,7 @@ use swarm_types::{
     access::{Grant, GrantKind, Grants, QuotaResource, StackPolicy, stack_of},
 };
 
-/// For each 1000 replicas of the quota. An agent of release 0.1 accepts no larger assignment.
+/// For each 1000 replicas of the quota. It is the size of one frame of an assignment.
 const RECORD_BYTES_MAX: u64 = swarm_protocol::FRAME_BYTES_MAX as u64;
 /// Applies without a quota for memory.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -116,7 +116,7 @@ pub fn check_budget(
     }))
 }
 
-/// Lists the budgets that the stored specs exceed. An admin or release 0.1 may have stored them.
+/// Lists the budgets that the stored specs exceed. An admin may have stored them.
 #[must_use]
 pub fn find_budget_excesses(state: &State, policy: &StackPolicy) -> Vec<BudgetExcess> {
     let model = CostModel { state, policy };

@@ -83,11 +83,8 @@ pub fn stack_source(view: &View, name: &str) -> Option<StackSource> {
         .rev()
         .find_map(|entry| revision_of(&view.state, entry.id).source.clone())?;
 
-    // Release 0.1.0 has stored no author.
-    let has_no_deployer = source.author.is_empty()
-        && view.state.access().policy(name).is_none_or(|policy| !policy.restricted);
-    source.is_trusted |= has_no_deployer
-        || view.principal.limited_author().is_some_and(|reader| reader == source.author);
+    source.is_trusted |=
+        view.principal.limited_author().is_some_and(|reader| reader == source.author);
     Some(source)
 }
 

@@ -59,10 +59,7 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
         } else {
             let name = overlap.missing_reservation(&view.state)?;
             (
-                format!(
-                    "A deployer of {stack} cannot use the names that start with {name}_, and \
-                     release 0.1 let it run those images"
-                ),
+                format!("A deployer of {stack} cannot use the names that start with {name}_"),
                 format!(
                     "Confirm that the names belong to {other} with \
                      `swarm stack quota {name} --replicas unlimited`"

@@ -56,7 +56,7 @@ pub(super) fn check_credentials(
         ),
         (
             select(&|_, credential| !credential.origin.complete),
-            "release 0.1 has not recorded the issuer of a credential of",
+            "an unknown issuer may have a copy of a credential of",
             replace,
         ),
         (expiries.map(|(name, _)| name).collect(), "the last credential also expires for", replace),

@@ -40,7 +40,7 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         .retain(|vip| NetworkId::parse(&vip.network_id).is_ok_and(|id| networks.contains(&id)));
 
     for network in networks {
-        // A service that an earlier version stored has only one VIP on a dual-stack network.
+        // A dual-stack network gives the service one VIP of each family.
         let has = |is_v4: &bool| {
             let mut own =
                 endpoint.virtual_ips.iter().filter(|vip| vip.network_id == network.as_str());

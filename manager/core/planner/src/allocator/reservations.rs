@@ -5,7 +5,7 @@
 //! `web` does not get it.
 //!
 //! Invariant: the record follows the task that runs. So a slot without a record adopts its present
-//! address, as after a leader of 0.2.0.
+//! address, as when its service has just become sticky.
 
 use crate::{
     accounting::allocations::SlotAddresses,

@@ -64,8 +64,7 @@ impl LabelAuthority {
     }
 }
 
-/// Whether the source has snapshots from release 0.2.0, or from before a change of the cluster's
-/// retention.
+/// Whether the source has snapshots whose dates do not follow the cluster's present retention.
 pub(super) fn has_outdated_dates(settings: &BackupSettings, source: &BackupSource) -> bool {
     !source.snapshots.is_empty() && source.dated_under != Some(settings.retention)
 }
@@ -103,8 +102,7 @@ pub(super) fn update_dates(
     );
     let projection = Projection::new(settings, data, retention);
 
-    // Release 0.2.0 counted the snapshots of all runs, and the upgrade must not shorten their
-    // retention.
+    // At the first dating of a source, all its snapshots take a place in the retention.
     if authority == LabelAuthority::Shorten || earlier_retention.is_none() {
         let all = Vec::from_iter(0..snapshots.len());
         projection.date_counted(&mut snapshots, &all);

@@ -21,8 +21,8 @@ use std::{
 use swarm_state::{BackupSource, Change, RepositoryUsage, State};
 use swarm_types::{BackupSourceId, Timestamp, access::BackupShare};
 
-/// The limit of a restricted stack without a quota. What release 0.2.0 has stored counts twice on
-/// top, so an upgrade stops no backup.
+/// The limit of a restricted stack without a quota. [`RepositoryUsage::inherited_bytes`] count
+/// twice on top, so that the limit stops no backup that is older than itself.
 const DEFAULT_LIMIT_BYTES: u64 = 100 << 30;
 /// The next backup of files continues with the data of a failed one, and a large volume may need
 /// several nights.
@@ -233,7 +233,7 @@ pub(super) fn record_failed_measurement(source: &mut BackupSource, now: Timestam
 }
 
 pub(super) fn record_measurement(source: &mut BackupSource, bytes: u64, now: Timestamp) {
-    // Release 0.2.0 did not record whether a backup has left data.
+    // A repository of unknown size may also have the data of a failed backup.
     if source.usage.inherited_bytes.is_none() {
         source.usage.clean_up_at.get_or_insert(now.after(LEFTOVER_AGE));
     }

@@ -6,9 +6,8 @@ use crate::predicates::{is_desired, template_needs_ingress};
 use std::sync::Arc;
 use swarm_state::{State, Task};
 use swarm_types::{
-    ADDRESS_LABEL, EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec,
-    access::ServiceAccount, bound_ports::BoundPort, deploy::COMPOSE_LABEL, fixed_addresses,
-    host_access::HostSettings, restart::RESTART_LABEL, sidecar::SidecarSharing,
+    EndpointMode, Extensions, PublishMode, SharedSpec, TaskSpec, access::ServiceAccount,
+    bound_ports::BoundPort, fixed_addresses, host_access::HostSettings, sidecar::SidecarSharing,
 };
 
 /// Whether an update would keep the task. Canary tasks and the tasks of a deleted service are not
@@ -48,13 +47,11 @@ pub fn has_current_spec(state: &State, task: &Task) -> bool {
     }
 }
 
-/// Whether the tasks of this template stay although their service gains a fixed address. Release
-/// 0.2.0 ignored `ipv4_address`, and a deployment of the same file must not cost their files. That
-/// release gave a Compose project no label for its restarts.
+/// Whether the tasks of this template stay although their service gains a fixed address. The file
+/// may be unchanged, and its deployment must not cost the files of the containers.
 #[must_use]
 pub fn postpones_fixed_addresses(template: &SharedSpec) -> bool {
-    let has_label = |name: &str| template.service_labels.contains_key(name);
-    has_label(COMPOSE_LABEL) && !has_label(RESTART_LABEL) && !has_label(ADDRESS_LABEL)
+    swarm_state::upgrade::predates_fixed_addresses(template)
 }
 
 /// A task that has ended cannot reload, so only a successor brings other versions of secrets and

@@ -43,6 +43,7 @@ pub struct RestoreRequest<'a> {
     pub at: Option<Timestamp>,
     /// Names a new volume that gets the files.
     pub beside: Option<&'a str>,
+    /// `None` stands for the leader itself.
     pub requester: Option<&'a Requester>,
 }
 
@@ -265,7 +266,7 @@ impl<'a> RestoreDraft<'a> {
             kind,
             origin,
             snapshots,
-            requester: requester.cloned().unwrap_or_default(),
+            requester: requester.cloned().unwrap_or(Requester::Cluster),
             members: members.map(|members| MemberRestore { other_parts: parts, ..members }),
         });
 

@@ -64,9 +64,9 @@ pub use mounts::{
 };
 pub use queries::{move_status, volume_uses};
 pub use replaced_copies::{
-    NewerCopy, awaits_copy_search, confirm_copies, derive_missing_replacements, end_copy_search,
-    list_copies_to_confirm, newer_copies, record_replacement, require_known_age, require_not_older,
-    start_copy_search, warn_of_cut_off_node,
+    NewerCopy, awaits_copy_search, confirm_copies, end_copy_search, list_copies_to_confirm,
+    newer_copies, record_replacement, require_known_age, require_not_older, start_copy_search,
+    warn_of_cut_off_node,
 };
 pub use shared_copies::{SharedCopyError, check_shared_copies};
 pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};

@@ -25,7 +25,7 @@ use swarm_state::{
 use swarm_types::{
     NodeId, NodeState, Timestamp,
     claims::{CopyCondition, is_bind_path},
-    volumes::{MovePhase, replaced_volume_name},
+    volumes::replaced_volume_name,
 };
 
 /// A former node that never connects to a restored swarm is down within this time.
@@ -414,39 +414,6 @@ fn is_found_after_restore(copy: &VolumeCopy) -> bool {
 /// Whether the state takes the copy for current, while its node knows of a later move.
 fn has_moved_away(copy: &VolumeCopy) -> bool {
     copy.state != CopyState::Kept && matches!(copy.condition, CopyCondition::Superseded(_))
-}
-
-/// Marks the copies that a restore of release 0.2.0 has replaced, if the state still lists it.
-#[must_use]
-pub fn derive_missing_replacements(state: &State) -> Vec<Change> {
-    let mut records = VolumeRecords::new(state);
-
-    let completed = state.volumes().moves().filter(|moving| moving.phase == MovePhase::Completed);
-    for moving in completed {
-        for (name, snapshot) in moving.restore.iter().flat_map(|restore| &restore.snapshots) {
-            let source = records.get(name).and_then(|volume| volume.copies.get(&moving.source));
-            let is_unmarked = source.is_some_and(|copy| {
-                copy.state == CopyState::Kept
-                    && copy.replacement.is_none()
-                    && copy.condition != CopyCondition::Lost
-                    && copy.recorded_at < moving.started_at
-            });
-            if !is_unmarked {
-                continue;
-            }
-
-            let replacement = CopyReplacement {
-                at: moving.phase_since,
-                by: ReplacingData::Backup(snapshot.taken_at),
-                successor: Some(moving.target),
-                is_settled: false,
-            };
-            let source = records.edit(name).copies.entry(moving.source);
-            source.and_modify(|copy| copy.replacement = Some(replacement));
-        }
-    }
-
-    records.changes()
 }
 
 /// A newer copy on which the operator must decide.

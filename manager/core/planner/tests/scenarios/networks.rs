@@ -333,7 +333,6 @@ fn a_network_stays_while_an_update_may_roll_back_to_it() {
     assert!(removal(&world).is_ok());
 }
 
-/// A manager of 0.3.0 allows that removal.
 #[test]
 fn no_rollback_goes_to_a_network_that_is_gone() {
     let (mut world, blue) = leaving_a_network();

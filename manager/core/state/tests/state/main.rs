@@ -4,3 +4,4 @@ mod apply;
 mod objects;
 mod random;
 mod releases;
+mod upgrade;

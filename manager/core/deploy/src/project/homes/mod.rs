@@ -40,8 +40,8 @@ struct DataGroup<'a> {
     slot_nodes: BTreeSet<NodeId>,
     /// The names of the primaries that a [`HostUse`] ties.
     host_users: BTreeSet<String>,
-    /// The nodes of their containers, if those have the same uses and no tie, as after release
-    /// 0.2.0. A move would cost the files outside the volumes.
+    /// The nodes of their containers, if those have the same uses and no tie, as after a deployment
+    /// without `--compose`. A move would cost the files outside the volumes.
     container_nodes: BTreeSet<NodeId>,
 }
 
@@ -423,7 +423,8 @@ impl DataGroup<'_> {
             }
         }
 
-        // Release 0.2.0 has spread the replicas. A first tie would take some from their files.
+        // A deployment without `--compose` has spread the replicas. A first tie would take some from
+        // their files.
         used_nodes.retain(|node| allowed.contains(node));
         let is_tied = used_nodes.iter().any(|node| self.is_tied_to(inventory, *node));
         if used_nodes.len() > 1 && !is_tied {

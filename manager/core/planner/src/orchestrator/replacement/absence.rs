@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - The batch that gives a successor a node makes the stop final, so a slot has one writer.
-//! - A pending successor awaits the absent task, so a leader without the mark runs only one.
+//! - A pending successor awaits the absent task, so it never starts beside that task.
 //! - A task whose data has another home does not return.
 
 use super::{
@@ -87,8 +87,8 @@ pub(crate) fn stop_replaced_tasks(planning: &mut PlanningPass<'_>) {
     }
 }
 
-/// A manager of 0.2.0 drops the mark `absent`. If it first leads after the node's return, it finds
-/// two desired tasks. They must look like a handover, or it starts one beside the other.
+/// The stored desired state of an absent task stays `running`. It forms a handover with its
+/// successor, so that the slot never has two tasks with the permission to run.
 fn await_absent_task(planning: &mut PlanningPass<'_>, service: ServiceId, key: SlotKey) {
     let tasks = planning.tasks(service, key);
 

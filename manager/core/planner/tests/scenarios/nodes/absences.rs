@@ -119,9 +119,8 @@ fn the_batch_that_assigns_the_successor_stops_the_task_and_its_sidecar() {
     assert!(world.state.tasks_of_node(world.node_id("n1")).all(|task| is_stop_final(task)));
 }
 
-/// A manager of 0.2.0 drops the mark.
 #[test]
-fn a_leader_without_the_mark_starts_no_successor_beside_the_task() {
+fn the_handover_alone_keeps_the_successor_from_starting_beside_the_task() {
     let job = ReplicatedJob { max_concurrent: Some(1), total_completions: Some(1) };
     let mut with_job = World::with_nodes(1);
     with_job.add_service(

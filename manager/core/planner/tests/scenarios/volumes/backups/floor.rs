@@ -1,7 +1,7 @@
 //! Tests that a stack cannot shorten the retention, and that the number of snapshots stays bounded.
 
 use super::*;
-use swarm_state::{LimitedClient, RepositoryUsage, Requester};
+use swarm_state::{LimitedClient, Requester};
 use swarm_types::access::{Grant, GrantKind, Rights, StackPolicy};
 use swarm_types::backups::policy::RETENTION_GRANT;
 
@@ -196,7 +196,7 @@ fn the_snapshots_of_the_last_release_get_the_dates_of_their_labels() {
     leader.nights(5);
     edit_source(&mut leader, "data", |source| {
         source.dated_under = None;
-        source.usage = RepositoryUsage::inherited();
+        source.usage = swarm_state::upgrade::unmeasured_usage();
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.kept_until = Timestamp::default());
     });
 

@@ -2,7 +2,7 @@
 
 use super::floor::{edit_policy, edit_source, shop};
 use super::*;
-use swarm_state::{BackupSubject, DataLocation, RepositoryUsage};
+use swarm_state::{BackupSubject, DataLocation};
 
 const MIB: u64 = 1 << 20;
 
@@ -121,7 +121,9 @@ fn the_default_limit_leaves_room_beyond_the_backups_of_the_last_release() {
     assert_eq!(backups::share_of(&leader.world.state, "shop").limit_bytes, Some(100 << 30));
 
     leader.leftover_bytes.insert(leader.source("data").repository.clone(), (500 << 30) - MIB);
-    edit_source(&mut leader, "data", |source| source.usage = RepositoryUsage::inherited());
+    edit_source(&mut leader, "data", |source| {
+        source.usage = swarm_state::upgrade::unmeasured_usage()
+    });
     leader.work_after(0);
 
     let share = backups::share_of(&leader.world.state, "shop");

@@ -2,9 +2,8 @@
 
 use super::*;
 use swarm_planner::volumes::{
-    confirm_copies, derive_missing_replacements, end_copy_search, list_copies_to_confirm,
-    newer_copies, require_known_age, require_not_older, start_copy_search,
-    warn_of_forgotten_writer,
+    confirm_copies, end_copy_search, list_copies_to_confirm, newer_copies, require_known_age,
+    require_not_older, start_copy_search, warn_of_forgotten_writer,
 };
 use swarm_types::claims::{DISPOSABLE_LABEL, SHARED_LABEL};
 
@@ -234,19 +233,6 @@ fn a_host_that_joins_again_prunes_no_current_data_of_its_former_node() {
 
     let claims = &claimed_copies(&world.state)[&node];
     assert!(claims.iter().any(|claim| claim.name == "data" && claim.is_protected));
-}
-
-#[test]
-fn a_restore_of_the_last_release_has_left_a_newer_copy_too() {
-    let mut world = with_returned_host();
-    let mut record = Volume::clone(world.state.volumes().named("data").unwrap());
-    record.copies.values_mut().for_each(|copy| copy.replacement = None);
-    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
-
-    world.commit(Actor::Planner, derive_missing_replacements(&world.state));
-
-    assert_eq!(list_newer(&world), "data@n1");
-    assert!(derive_missing_replacements(&world.state).is_empty());
 }
 
 #[test]
