@@ -8,6 +8,7 @@
 
 mod arrows;
 mod cycles;
+mod doors;
 mod formats;
 mod helpers;
 mod modules;
@@ -23,11 +24,12 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 13] = [
     "arrows",
     "imports",
     "tidy",
     "cycles",
+    "doors",
     "helpers",
     "protocol",
     "formats",
@@ -58,6 +60,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "imports" => arrows::check_imports(&files),
             "tidy" => tidy::check()?,
             "cycles" => cycles::check(&modules),
+            "doors" => doors::check(&files)?,
             "helpers" => helpers::check(&files),
             "protocol" => protocol::check(&files),
             "formats" => formats::check(&files)?,
@@ -81,6 +84,7 @@ mod tests {
             "imports",
             "tidy",
             "cycles",
+            "doors",
             "helpers",
             "protocol",
             "formats",
