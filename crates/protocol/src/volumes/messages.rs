@@ -50,24 +50,22 @@ pub enum Request {
         volume: String,
         attempt: u64,
     },
-    /// Saves volumes and binds as they are at one instant. The node sends one `Transfer` for each
-    /// name, in their order.
+    /// Saves volumes and binds as they are at one instant. The node sends one `Preload` for each
+    /// name, and then one `Transfer` for each, both in the order of the names.
     BackUp {
         names: Vec<String>,
         freeze_limit: Duration,
         /// By name.
-        #[serde(default)]
         scopes: BTreeMap<String, MountScope>,
-        #[serde(default)]
         pause: PauseScope,
-        /// Whether the node may first send one `Preload` for each name, in their order.
+        /// Always true, and ignored. Without it, an agent of the oldest peer release skips the
+        /// preload, and needs space for a copy of all files.
         #[serde(default)]
         offers_preload: bool,
     },
     Dump(DumpRequest),
     Restore(RestoreRequest),
-    /// Wraps a request that is safe only within its scopes. An agent of 0.2.0 would ignore those
-    /// fields, and refuses this variant.
+    /// Means the same as the request in it. Only a leader of the oldest peer release sends it.
     Scoped(Box<Request>),
 }
 
@@ -81,12 +79,11 @@ pub struct DumpRequest {
     /// The id of that container, as the manager knows it.
     #[serde(default)]
     pub container: Option<String>,
-    #[serde(default)]
     pub scope: MountScope,
 }
 
 /// Stages a snapshot, unless this attempt has done so.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreRequest {
     /// The name of a volume, or the path of a bind.
     pub volume: String,
@@ -96,10 +93,8 @@ pub struct RestoreRequest {
     pub sets_aside: bool,
     /// The final request needs a destination without running users, and installs the files.
     pub is_final: bool,
-    #[serde(default)]
     pub scope: MountScope,
     /// What the data must have been when the snapshot was taken.
-    #[serde(default)]
     pub origin_scope: MountScope,
     /// Whether tasks will start on the files. The snapshot may be that of a replica's volume with
     /// another name.

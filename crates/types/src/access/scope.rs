@@ -15,11 +15,8 @@ pub const LABEL_VOLUME_OWNER: &str = "com.docker.swarm.volume.owner";
 ///
 /// A *plain* volume has the driver `local` and no options, so its files are in the engine's own
 /// directory.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountScope {
-    /// The leader runs release 0.2.0, which does not say for which client it asks.
-    #[default]
-    Unstated,
     /// Every volume and every path.
     Any,
     PlainVolume,

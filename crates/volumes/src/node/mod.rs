@@ -143,10 +143,8 @@ impl NodeVolumes {
             Request::Send(pass) => moves::send(engine, channel, pass, now),
             Request::Receive(pass) => moves::receive(engine, channel, pass),
             Request::Abort { volume, attempt } => backups::abort(engine, volume, *attempt),
-            Request::BackUp { names, freeze_limit, pause, offers_preload, .. } => {
-                // A leader of 0.2.0 knows no preload, so the node copies all files.
-                let caches = offers_preload.then_some(&self.caches);
-                backups::back_up(engine, channel, names, *freeze_limit, pause, caches)
+            Request::BackUp { names, freeze_limit, pause, .. } => {
+                backups::back_up(engine, channel, names, *freeze_limit, pause, &self.caches)
             }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
             Request::Restore(request) => backups::restore(engine, request, &mut |staging| {

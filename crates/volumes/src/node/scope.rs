@@ -17,8 +17,8 @@ use swarm_types::{
     claims::is_bind_path,
 };
 
-/// Says in the snapshot of a volume whether that was plain. The snapshots of binds and those of
-/// release 0.2.0 lack it.
+/// Says in the snapshot of a volume whether that was plain. A snapshot without it, such as that of a
+/// bind, may hold any files of a host.
 ///
 /// A volume that a restore creates keeps [`OTHER_ORIGIN`].
 const LABEL_ORIGIN: &str = "com.docker.swarm.backup-origin";
@@ -44,13 +44,6 @@ pub(super) fn check_request(engine: &dyn Engine, request: &Request) -> Result {
             check_mount(engine, &dump.name, &dump.scope)?;
             check_container(engine, dump)
         }
-        // A leader of 0.2.0 lets a deployer restore every volume with the name of its stack, and
-        // only an admin a bind.
-        Request::Restore(RestoreRequest { volume, scope: MountScope::Unstated, .. })
-            if !is_bind_path(volume) =>
-        {
-            check_mount(engine, volume, &MountScope::PlainVolume)
-        }
         Request::Restore(RestoreRequest { volume, scope, .. }) => {
             check_mount(engine, volume, scope)
         }
@@ -68,7 +61,7 @@ pub(super) fn check_request(engine: &dyn Engine, request: &Request) -> Result {
 
 fn check_mount(engine: &dyn Engine, name: &str, scope: &MountScope) -> Result {
     match scope {
-        MountScope::Unstated | MountScope::Any => Ok(()),
+        MountScope::Any => Ok(()),
         MountScope::ExactPath if is_bind_path(name) => check_no_link(Path::new(name)),
         MountScope::PlainVolume | MountScope::OwnVolume { .. } if !is_bind_path(name) => {
             match engine.inspect_volume(name)? {
@@ -187,12 +180,11 @@ pub(super) fn check_origin(labels: &mut Labels, scope: &MountScope) -> Result {
     let reason = match (scope, origin.as_deref()) {
         (MountScope::Any, _) => return Ok(()),
         (_, Some(OTHER_ORIGIN)) => "is that of a volume with driver options",
-        (MountScope::Unstated, _) => return Ok(()),
         (_, Some(PLAIN_ORIGIN)) if missing_owner(labels, scope).is_some() => {
             "is that of a volume that did not belong to the stack"
         }
         (_, Some(PLAIN_ORIGIN)) => return Ok(()),
-        (_, _) => "is from release 0.2.0, which did not record the options of a volume",
+        (_, _) => "does not record that its data was a plain volume",
     };
     Err(refused(format!("the backup {reason}, so its restore needs an admin of the cluster")))
 }
@@ -200,7 +192,7 @@ pub(super) fn check_origin(labels: &mut Labels, scope: &MountScope) -> Result {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{NAME, Node, assert_refused};
+    use crate::tests::{NAME, Node, assert_refused, restore_request};
     use std::time::Duration;
 
     fn own_volume() -> MountScope {
@@ -237,11 +229,7 @@ mod tests {
                 offers_preload: true,
             },
             Request::Dump(dump),
-            Request::Restore(RestoreRequest {
-                volume: name.into(),
-                scope: scope.clone(),
-                ..RestoreRequest::default()
-            }),
+            Request::Restore(RestoreRequest { scope: scope.clone(), ..restore_request(name, 1) }),
         ]
     }
 
@@ -256,6 +244,7 @@ mod tests {
             node.add_volume(volume);
 
             for request in requests_for(NAME, &own_volume()) {
+                assert_refused(node.call(request.clone(), |_| ()), reason);
                 assert_refused(node.call(Request::Scoped(Box::new(request)), |_| ()), reason);
             }
         }
@@ -270,17 +259,6 @@ mod tests {
 
         assert_refused(check_volume(&copy, &own_volume()), "driver options");
         assert_refused(check_origin(&mut label_origin(&copy), &own_volume()), "driver options");
-    }
-
-    #[test]
-    fn an_old_leader_restores_no_volume_that_is_a_path() {
-        let node = Node::new();
-        node.add_volume(volume_of("shop", &[("o", "bind"), ("device", "/srv")]));
-
-        let [backup, _, restore] = requests_for(NAME, &MountScope::Unstated);
-
-        assert_eq!(check_request(&node.engine, &backup), Ok(()));
-        assert_refused(check_request(&node.engine, &restore), "driver options");
     }
 
     #[test]
@@ -332,7 +310,7 @@ mod tests {
         for (labels, reason) in [
             (label_origin(&volume_of("shop", &[("o", "bind")])), "driver options"),
             (label_origin(&volume_of("bank", &[])), "did not belong"),
-            (own.labels(), "release 0.2.0"),
+            (own.labels(), "does not record"),
         ] {
             assert_refused(check_origin(&mut labels.clone(), &own_volume()), reason);
             assert_eq!(check_origin(&mut labels.clone(), &MountScope::Any), Ok(()));

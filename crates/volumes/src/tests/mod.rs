@@ -17,8 +17,8 @@ use std::{
 };
 use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, LinkPolicy};
-use swarm_protocol::volumes::{Message, Pass, Request, VolumeError};
-use swarm_types::{Labels, TaskId, anonymous_volumes::VolumesByTarget};
+use swarm_protocol::volumes::{Message, Pass, Request, RestoreRequest, VolumeError};
+use swarm_types::{Labels, TaskId, access::MountScope, anonymous_volumes::VolumesByTarget};
 
 pub(crate) const NAME: &str = "data";
 /// The ACL has a mask, so a new file in the directory would inherit it.
@@ -127,6 +127,20 @@ impl Engine for Arc<FakeEngine> {
 
     fn require_local(&self) -> Result {
         Ok(())
+    }
+}
+
+/// Returns the request of an admin that only stages the files, and replaces none.
+pub(crate) fn restore_request(volume: &str, attempt: u64) -> RestoreRequest {
+    RestoreRequest {
+        volume: volume.into(),
+        attempt,
+        sets_aside: false,
+        is_final: false,
+        scope: MountScope::Any,
+        origin_scope: MountScope::Any,
+        is_for_tasks: false,
+        bound_volume: None,
     }
 }
 

@@ -129,8 +129,7 @@ impl FreezeJournal {
         Ok(FREEZES.save(&self.0, &records)?)
     }
 
-    /// The lock is held only for one change. A process of 0.2.0 holds it for its whole freeze, and
-    /// has no other.
+    /// The lock is held only for one change.
     fn read_for_update(&self) -> Result<(File, Vec<FreezeRecord>)> {
         let lock = self.open_lock("lock")?;
         lock.lock()?;

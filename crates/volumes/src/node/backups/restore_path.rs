@@ -59,9 +59,9 @@ declare_record! {
 struct PathRecord {
     attempt: u64,
     version: PathVersion,
-    /// That of the staged directory or file. Release 0.2.0 did not record it.
+    /// That of the staged directory or file.
     #[serde(default)]
-    inode: Option<u64>,
+    inode: u64,
 }
 
 /// Survives a rename, but no write.
@@ -280,10 +280,7 @@ impl<'a> PathRestore<'a> {
         let present =
             Inode::resolve(path, LinkPolicy::None).map_err(|_| replaced_meanwhile(path))?;
 
-        let is_installed = match record.inode {
-            Some(inode) => present.metadata.ino() == inode,
-            None => PathVersion::of(present)? == record.version,
-        };
+        let is_installed = present.metadata.ino() == record.inode;
         if is_installed { Ok(()) } else { Err(replaced_meanwhile(path)) }
     }
 
@@ -359,11 +356,8 @@ impl PathStaging {
         rustix::fs::syncfs(&handle).map_err(io::Error::from)?;
 
         let staged = staging.pin(STAGED_NAME)?;
-        let record = PathRecord {
-            attempt,
-            inode: Some(staged.metadata.ino()),
-            version: PathVersion::of(staged)?,
-        };
+        let record =
+            PathRecord { attempt, inode: staged.metadata.ino(), version: PathVersion::of(staged)? };
         STAGED_PATH.save_in(staging, RECORD_NAME, &record)?;
         Ok(record)
     }

@@ -27,7 +27,7 @@ pub(crate) fn back_up(
     names: &[String],
     freeze_limit: Duration,
     pause: &PauseScope,
-    caches: Option<&CacheDirectory>,
+    caches: &CacheDirectory,
 ) -> Result {
     let locate_all =
         || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
@@ -40,10 +40,8 @@ pub(crate) fn back_up(
     order.check_pause(engine)?;
 
     let mut cache_files = Vec::new();
-    if let Some(caches) = caches {
-        for location in &order.locations {
-            cache_files.push(preload(stream, caches, location)?);
-        }
+    for location in &order.locations {
+        cache_files.push(preload(stream, caches, location)?);
     }
     order.caches = cache_files.iter().map(descriptor_path).collect();
 

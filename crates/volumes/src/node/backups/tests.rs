@@ -14,7 +14,7 @@ use crate::{
     CopyMarker, Engine as _, FrozenEntries, FrozenFiles, VolumeDirectory,
     archive::read_archive,
     error::{Result, refused},
-    tests::{NAME, Node, assert_refused},
+    tests::{NAME, Node, assert_refused, restore_request},
     tree::{Inode, SELINUX_XATTR, TreeBuilder},
 };
 use std::{
@@ -339,13 +339,7 @@ fn a_dump_without_contents_is_refused() {
 fn restore_as(node: &Node, name: &str, is_final: bool, text: Option<&str>) -> Result {
     restore(
         &node.engine,
-        &RestoreRequest {
-            volume: name.into(),
-            attempt: 7,
-            sets_aside: true,
-            is_final,
-            ..RestoreRequest::default()
-        },
+        &RestoreRequest { sets_aside: true, is_final, ..restore_request(name, 7) },
         &mut |staging| {
             let tree = TreeBuilder::create(staging, "tree")?;
             tree.root()
@@ -370,8 +364,7 @@ fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
         let name =
             &bind.map_or(NAME.to_owned(), |path| node.data().join(path).display().to_string());
         let read = |path: &str| fs::read_to_string(node.data().join(path)).unwrap();
-        let beside =
-            RestoreRequest { volume: name.clone(), attempt: 6, ..RestoreRequest::default() };
+        let beside = restore_request(name, 6);
         assert_refused(
             restore(&node.engine, &beside, &mut |_| Err(refused("no bucket"))),
             "is not empty",
@@ -428,13 +421,7 @@ fn restore_bind(node: &Node, is_final: bool, meanwhile: &str) -> Result {
     let volume = node.data().join("shop/data").display().to_string();
     restore(
         &node.engine,
-        &RestoreRequest {
-            volume,
-            attempt: 7,
-            sets_aside: true,
-            is_final,
-            ..RestoreRequest::default()
-        },
+        &RestoreRequest { sets_aside: true, is_final, ..restore_request(&volume, 7) },
         &mut |staging| {
             node.shell(meanwhile);
             TreeBuilder::create(staging, "tree")?

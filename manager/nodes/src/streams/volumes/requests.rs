@@ -9,11 +9,7 @@ use crate::streams::{
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading, Writing};
 use swarm_protocol::volumes::{DumpRequest, Pass, Request, RestoreRequest};
-use swarm_types::{
-    Labels, NodeId,
-    access::{MountScope, PauseScope},
-    deploy::SurveyRequest,
-};
+use swarm_types::{Labels, NodeId, deploy::SurveyRequest};
 
 pub struct ProvenRequest {
     node: NodeId,
@@ -89,11 +85,7 @@ impl ProvenRequest {
             pause: freeze.scope().clone(),
             offers_preload: true,
         };
-
-        // An agent of 0.2.0 keeps its backups on the cluster's terms. They give a deployer nothing,
-        // because its restores refuse them.
-        let needs_check = *freeze.scope() != PauseScope::Any;
-        Self { node: freeze.node(), request: wrap_if(needs_check, request) }
+        Self { node: freeze.node(), request }
     }
 
     pub(in crate::streams) fn dump(dump: &DumpProof, mount: &MountProof<Reading>) -> Self {
@@ -120,26 +112,14 @@ impl ProvenRequest {
             is_for_tasks: order.is_for_tasks,
             bound_volume: order.proof.bound_volume().cloned(),
         };
-
-        let needs_check =
-            request.scope != MountScope::Any || request.origin_scope != MountScope::Any;
-        Self { node: destination.node(), request: wrap_if(needs_check, Request::Restore(request)) }
+        Self { node: destination.node(), request: Request::Restore(request) }
     }
 
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    pub(in crate::streams) fn is_dump(&self) -> bool {
-        matches!(self.request, Request::Dump(_))
-    }
-
     pub(super) fn into_request(self) -> Request {
         self.request
     }
-}
-
-/// An agent that cannot check the scopes refuses a wrapped request.
-fn wrap_if(needs_check: bool, request: Request) -> Request {
-    if needs_check { Request::Scoped(Box::new(request)) } else { request }
 }
