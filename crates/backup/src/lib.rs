@@ -27,6 +27,7 @@
 //! - No process holds the parsed entries of a whole directory, which may be a million.
 //! - A hole is never read or hashed (`repository/zeros.rs`), because a task creates terabytes of
 //!   them in an instant.
+//! - Only `upgrade/` knows how the backups of earlier releases differ.
 //!
 //! # Where to look
 //!
@@ -39,6 +40,8 @@
 )]
 
 mod error;
+mod upgrade;
+
 mod repository;
 mod store;
 

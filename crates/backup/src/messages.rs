@@ -35,9 +35,6 @@ pub(crate) enum Request {
     EndPreload,
     /// The range selects a part of a stream.
     BeginRestore(Option<Range<u64>>),
-    /// It has no response, and precedes the first `ReadItems`. The node sends it only to a server
-    /// that offers holes.
-    AcceptHoles,
     ReadItems,
     Describe,
 }
@@ -59,8 +56,6 @@ pub(crate) enum Response {
     Restore {
         cipher: Cipher,
         snapshot: Snapshot,
-        #[serde(default)]
-        offers_holes: bool,
     },
     Items(Vec<RestoreItem>),
 }
@@ -92,7 +87,7 @@ pub(crate) enum RestoreItem {
         sealed: ByteBuf,
         range: Range<usize>,
     },
-    /// This many zeros, in place of their chunks. The server sends it only after `AcceptHoles`.
+    /// This many zeros, in place of their chunks. A stream has no holes.
     Hole(u64),
     End,
 }

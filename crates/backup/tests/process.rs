@@ -7,8 +7,7 @@ use std::{
     os::unix::net::UnixStream,
 };
 use swarm_backup_job::{
-    Access, BackupProcess, Job, LATEST_SNAPSHOT, Operation, Report, Repository, STATE_REPOSITORY,
-    Transfer,
+    Access, BackupProcess, Job, Operation, Report, Repository, STATE_REPOSITORY, Transfer,
 };
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
@@ -72,7 +71,7 @@ fn only_a_complete_stream_becomes_a_snapshot() {
         snapshots
     );
     let restore = Operation::Local(
-        Access::Read { snapshot: LATEST_SNAPSHOT.to_owned() },
+        Access::Read { snapshot: snapshots[0].id.clone() },
         Transfer::RestoreStream,
     );
     let mut output = Vec::new();

@@ -61,4 +61,4 @@ pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
 };
-pub use tree::{SELINUX_XATTR, TreeBuilder, require_space};
+pub use tree::{SELINUX_XATTR, TreeBuilder, require_space, translate_foreign_ids};

@@ -20,8 +20,6 @@ pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
 pub const STATE_REPOSITORY: &str = "state";
 /// The label of a snapshot of the state that names a run of that state.
 pub const RUN_LABEL: &str = "run";
-/// Stands for the ID of the newest snapshot, of any epoch. An agent of 0.2.0 restores that one.
-pub const LATEST_SNAPSHOT: &str = "latest";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Job {
@@ -96,7 +94,7 @@ pub enum Access {
     /// Add chunks for a later snapshot. Creates a missing repository. The reported snapshot does
     /// not exist yet, and has only its `added_bytes`.
     Preload { limit: Option<GrowthLimit> },
-    /// Restore the snapshot with this ID, or [`LATEST_SNAPSHOT`].
+    /// Restore the snapshot with this ID.
     Read { snapshot: String },
 }
 
@@ -181,7 +179,7 @@ pub struct Snapshot {
     /// The name of a saved stream.
     pub stream: Option<String>,
     pub labels: Labels,
-    /// The epoch of the swarm that saved it. `None` in a snapshot of release 0.2.0.
+    /// The epoch of the swarm that saved it. `None` if the snapshot has no such tag.
     #[serde(default)]
     pub epoch: Option<u64>,
 }

@@ -16,7 +16,7 @@ mod process;
 
 pub use encoding::{read_message, write_message};
 pub use job::{
-    Access, Event, FrozenCopy, GrowthLimit, Job, LATEST_SNAPSHOT, LifecycleFault, Operation,
-    PreloadOrder, Progress, RUN_LABEL, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer,
+    Access, Event, FrozenCopy, GrowthLimit, Job, LifecycleFault, Operation, PreloadOrder, Progress,
+    RUN_LABEL, Report, Repository, STATE_REPOSITORY, Snapshot, Transfer,
 };
 pub use process::{BackupProcess, CancelGuard, program_path};

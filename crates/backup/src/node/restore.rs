@@ -3,8 +3,9 @@
 use super::connection::ServerConnection;
 use crate::{
     error::Result,
-    messages::{Request, Response, RestoreItem, broken_stream},
+    messages::{Request, Response, RestoreItem},
     repository::{Cipher, damaged_pack},
+    upgrade,
 };
 use bytes::Bytes;
 use std::{fs::File, io::Write, ops::Range, os::unix::fs::FileExt as _, path::Path};
@@ -23,11 +24,12 @@ pub(super) fn restore_tree(
 ) -> Result<Snapshot> {
     let mut receiver = ItemReceiver::begin(server, None)?;
     let (staging, name) = Directory::open_parent(root, LinkPolicy::Protected)?;
-    let tree = TreeBuilder::create(&staging, name)?.with_ids(ids)?;
+    let tree = TreeBuilder::create(&staging, name)?.with_ids(ids.clone())?;
 
     loop {
         match receiver.next_item()? {
-            RestoreItem::Entry { entry, bytes } => {
+            RestoreItem::Entry { mut entry, bytes } => {
+                upgrade::convert_entry(&mut entry, &ids)?;
                 tree.add(&entry, |file| receiver.write_file(file, bytes))?
             }
             RestoreItem::HardLink { path, original } => tree.add_hard_link(&path, &original)?,
@@ -60,14 +62,10 @@ struct ItemReceiver<'a> {
 
 impl<'a> ItemReceiver<'a> {
     fn begin(server: &'a ServerConnection, range: Option<Range<u64>>) -> Result<Self> {
-        let Response::Restore { cipher, snapshot, offers_holes } =
-            server.call(&Request::BeginRestore(range))?
+        let Response::Restore { cipher, snapshot } = server.call(&Request::BeginRestore(range))?
         else {
             return Err(VolumeError::unexpected_message());
         };
-        if offers_holes {
-            server.send(&Request::AcceptHoles).map_err(broken_stream)?;
-        }
 
         server.progress.lock().total_bytes = snapshot.bytes;
         Ok(Self { server, cipher, snapshot, items: Vec::new().into_iter() })

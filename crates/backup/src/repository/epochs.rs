@@ -10,7 +10,10 @@ use super::{
     cipher::Cipher,
     files::{Folder, OpenRepository},
 };
-use crate::error::{Result, damaged, refused};
+use crate::{
+    error::{Result, damaged, refused},
+    upgrade,
+};
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -18,7 +21,7 @@ use std::{
 use swarm_backup_job::{RUN_LABEL, STATE_REPOSITORY, Snapshot};
 use swarm_types::backups::epochs::{EpochRecord, SavedState, TargetSurvey};
 
-/// restic and release 0.2.0 ignore this folder.
+/// restic ignores this folder.
 const FOLDER: &str = "state/epochs";
 const CLAIM_PREFIX: &str = "claim-";
 const NOTICE_PREFIX: &str = "notice-";
@@ -37,7 +40,8 @@ impl OpenRepository {
         let ids = self.list(Folder::Snapshots)?.into_keys();
         for id in ids.filter(|id| !known.contains(id.to_hex().as_str())) {
             let Some(stored) = self.read_snapshot(id)? else { continue };
-            let Snapshot { id, time, epoch, mut labels, .. } = stored.snapshot;
+            let epoch = upgrade::read_epoch(&stored.snapshot, &survey.claims);
+            let Snapshot { id, time, mut labels, .. } = stored.snapshot;
             survey.states.push(SavedState { id, time, epoch, run: labels.remove(RUN_LABEL) });
         }
         Ok(survey)

@@ -10,7 +10,7 @@ use rustic_core::{
     Id,
     repofile::{SnapshotFile, SnapshotSummary},
 };
-use swarm_backup_job::{LATEST_SNAPSHOT, Snapshot};
+use swarm_backup_job::Snapshot;
 use swarm_types::Timestamp;
 
 /// Four times what the labels of a volume take with all escapes. A larger file counts as damaged.
@@ -41,13 +41,6 @@ impl OpenRepository {
     }
 
     pub(crate) fn find_snapshot(&self, id: &str) -> Result<StoredSnapshot> {
-        if id == LATEST_SNAPSHOT {
-            return self
-                .list_snapshots()?
-                .pop()
-                .ok_or_else(|| refused("the target has no backups yet"));
-        }
-
         let stored = match id.parse::<Id>() {
             Ok(id) => self.read_snapshot(id)?,
             Err(_) => None,

@@ -47,7 +47,7 @@ impl ZeroChunk {
         chunks
     }
 
-    /// Also recognizes the zeros that an earlier release has saved.
+    /// Also recognizes the zeros that a file has in place of a hole.
     pub(crate) fn matches(blob: &Blob) -> bool {
         ZERO_CHUNKS
             .iter()

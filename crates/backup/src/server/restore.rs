@@ -39,25 +39,16 @@ pub(super) fn send_snapshot(
         TreeScan::new(&reader).add_root(stored.tree)?.check_limits()?;
     }
 
-    // A stream has no holes.
-    let offers_holes = range.is_none();
     node.respond(Ok(Response::Restore {
         cipher: repository.cipher.clone(),
         snapshot: stored.snapshot.clone(),
-        offers_holes,
     }))?;
-
-    let (sends_holes, is_batch_requested) = match node.receive()? {
-        Request::AcceptHoles if offers_holes => (true, false),
-        Request::ReadItems => (false, true),
-        _ => return Err(VolumeError::unexpected_message()),
-    };
 
     let mut sender = ItemSender {
         reader: &reader,
         node,
-        sends_holes,
-        is_batch_requested,
+        // A stream has no holes.
+        sends_holes: range.is_none(),
         batch: Batch::default(),
         linked_files: HashMap::new(),
     };
@@ -80,8 +71,6 @@ struct ItemSender<'a> {
     reader: &'a TreeReader<'a>,
     node: &'a NodeConnection<'a>,
     sends_holes: bool,
-    /// Whether the node's request for the next batch has already arrived.
-    is_batch_requested: bool,
     batch: Batch,
     /// The first path of each file with several links, by device and inode.
     linked_files: HashMap<(u64, u64), Vec<u8>>,
@@ -204,11 +193,9 @@ impl ItemSender<'_> {
             }
         }
 
-        if !take(&mut self.is_batch_requested) {
-            let Request::ReadItems = self.node.receive()? else {
-                return Err(VolumeError::unexpected_message());
-            };
-        }
+        let Request::ReadItems = self.node.receive()? else {
+            return Err(VolumeError::unexpected_message());
+        };
         self.node.respond(Ok(Response::Items(items)))
     }
 }

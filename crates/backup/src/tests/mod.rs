@@ -36,13 +36,13 @@ use swarm_volumes::{FrozenContents, FrozenEntries, FrozenFiles};
 
 const CHUNK: usize = 64 << 10;
 
-struct Fixture {
+pub(crate) struct Fixture {
     dir: tempfile::TempDir,
-    location: Repository,
+    pub(crate) location: Repository,
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::in_directory(tempfile::tempdir().unwrap())
     }
 
@@ -63,7 +63,7 @@ impl Fixture {
         Self { dir, location: Repository { path: "volumes/db".to_owned(), ..state } }
     }
 
-    fn path(&self, relative: &str) -> PathBuf {
+    pub(crate) fn path(&self, relative: &str) -> PathBuf {
         self.dir.path().join(relative)
     }
 
@@ -89,7 +89,7 @@ impl Fixture {
         )
     }
 
-    fn run(&self, operation: Operation) -> Result<Report> {
+    pub(crate) fn run(&self, operation: Operation) -> Result<Report> {
         self.run_with_input(operation, io::empty())
     }
 
@@ -107,7 +107,7 @@ impl Fixture {
         .into_snapshot()
     }
 
-    fn save_file(&self, contents: &[u8]) -> Snapshot {
+    pub(crate) fn save_file(&self, contents: &[u8]) -> Snapshot {
         fs::write(self.path("volume/file"), contents).unwrap();
         self.save().unwrap()
     }
@@ -117,12 +117,12 @@ impl Fixture {
         self.run_with_input(Operation::Local(append_access(), transfer), input)?.into_snapshot()
     }
 
-    fn read(&self, snapshot: &Snapshot, transfer: Transfer) -> Result<Snapshot> {
+    pub(crate) fn read(&self, snapshot: &Snapshot, transfer: Transfer) -> Result<Snapshot> {
         self.run(Operation::Local(Access::Read { snapshot: snapshot.id.clone() }, transfer))?
             .into_snapshot()
     }
 
-    fn restore(&self, snapshot: &Snapshot) -> Result<Snapshot> {
+    pub(crate) fn restore(&self, snapshot: &Snapshot) -> Result<Snapshot> {
         self.read(
             snapshot,
             Transfer::RestoreTree { root: self.path("restored"), ids: Default::default() },
@@ -130,13 +130,13 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn assert_restores(&self, snapshot: &Snapshot, contents: &[u8]) {
+    pub(crate) fn assert_restores(&self, snapshot: &Snapshot, contents: &[u8]) {
         self.restore(snapshot).unwrap();
         assert!(fs::read(self.path("restored/file")).unwrap() == contents);
         self.run(Operation::Verify(None)).unwrap();
     }
 
-    fn forget(&self, snapshots: &[&Snapshot], days_later: i64) {
+    pub(crate) fn forget(&self, snapshots: &[&Snapshot], days_later: i64) {
         let ids: Vec<_> = snapshots.iter().map(|snapshot| snapshot.id.clone()).collect();
         forget_snapshots(
             &self.open(),
@@ -187,7 +187,7 @@ fn describe_tree(root: &Path) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_fails<T: Debug>(outcome: Result<T>, expected: &str) {
+pub(crate) fn assert_fails<T: Debug>(outcome: Result<T>, expected: &str) {
     let error = outcome.unwrap_err().to_string();
     assert!(error.contains(expected), "{error}");
 }

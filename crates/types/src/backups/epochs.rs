@@ -53,8 +53,7 @@ pub struct SavedState {
     /// restic's id, in hexadecimal.
     pub id: String,
     pub time: Timestamp,
-    /// `None` if release 0.2.0 has saved it.
-    pub epoch: Option<u64>,
+    pub epoch: u64,
     /// The id of a run that was active in that state.
     pub run: Option<String>,
 }
@@ -92,7 +91,7 @@ impl TargetSurvey {
         }
     }
 
-    /// Returns `None` for a new target, and for one that only release 0.2.0 has written.
+    /// Returns `None` for a target without a claim, such as a new one.
     #[must_use]
     pub fn owner(&self) -> Option<&TargetClaim> {
         self.claims.iter().max_by_key(|claim| claim.rank())
@@ -123,13 +122,7 @@ impl TargetSurvey {
 
     /// Returns `None` if the swarm of the state has no claim, and has succeeded none.
     fn rank_of(&self, saved: &SavedState) -> Option<(u64, u64)> {
-        let epoch = match saved.epoch {
-            Some(epoch) => epoch,
-            // The leaders of the first owner may alternate between two releases during an upgrade.
-            None => self.claims.iter().find(|claim| claim.sequence == 0)?.epoch,
-        };
-
-        let own_claims = self.claims.iter().filter(|claim| claim.epoch == epoch);
+        let own_claims = self.claims.iter().filter(|claim| claim.epoch == saved.epoch);
         if let Some(rank) = own_claims.map(TargetClaim::rank).max() {
             return Some(rank);
         }
@@ -144,9 +137,7 @@ impl TargetSurvey {
     /// The operator deletes a damaged claim, and any writer of the bucket can delete an intact one.
     #[must_use]
     pub fn is_of_successor(&self, saved: &SavedState, claim: &TargetClaim) -> bool {
-        let Some(epoch) = saved.epoch else { return false };
-
-        let has_claim = self.claims.iter().any(|other| other.epoch == epoch);
-        !has_claim && epoch > claim.epoch && saved.time > claim.states_until
+        let has_claim = self.claims.iter().any(|other| other.epoch == saved.epoch);
+        !has_claim && saved.epoch > claim.epoch && saved.time > claim.states_until
     }
 }

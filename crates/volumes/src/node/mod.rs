@@ -234,7 +234,8 @@ fn import(engine: &dyn Engine, channel: &mut dyn Channel, name: &str, labels: &L
     require_vacant(engine, name, labels)?;
 
     let staging = Staging::ensure(engine, name, IMPORT_ATTEMPT)?;
-    let tree = TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(engine.id_mapping()?)?;
+    let tree =
+        TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(engine.id_mapping()?)?.for_import();
     channel.send(Message::Accepted { is_in_use: false })?;
     read_archive(&mut ArchiveStream::new(channel), Some(&tree))?;
     staging.sync()?;

@@ -92,7 +92,7 @@ pub(super) fn receive(engine: &dyn Engine, channel: &mut dyn Channel, pass: &Pas
     let ids = engine.id_mapping()?;
     let staging = Staging::ensure(engine, &pass.volume, pass.attempt)?;
     let tree = if pass.is_final {
-        Some(TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(ids)?.for_move())
+        Some(TreeBuilder::create(&staging.root, TREE_NAME)?.with_ids(ids)?)
     } else {
         None
     };

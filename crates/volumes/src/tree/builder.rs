@@ -2,7 +2,7 @@
 
 use super::{
     entry::{apply_attributes, times_of},
-    ids::{IdSource, take_origins, to_host_id, to_host_ids},
+    ids::{take_origins, to_host_id, to_host_ids, translate_foreign_id, translate_foreign_ids},
 };
 use crate::error::{Result, refused};
 use std::{
@@ -31,7 +31,7 @@ const DIRECTORY_MODE: u32 = 0o755;
 pub struct TreeBuilder {
     root: Directory,
     ids: IdMapping,
-    id_source: IdSource,
+    is_from_operator: bool,
     is_from_container: bool,
 }
 
@@ -45,7 +45,7 @@ impl TreeBuilder {
         Ok(Self {
             root,
             ids: IdMapping::default(),
-            id_source: IdSource::Saved,
+            is_from_operator: false,
             is_from_container: false,
         })
     }
@@ -58,9 +58,9 @@ impl TreeBuilder {
         Ok(tree)
     }
 
-    /// The entries come from another node, and not from an archive or a backup.
-    pub(crate) fn for_move(self) -> Self {
-        Self { id_source: IdSource::Node, ..self }
+    /// The operator supplies the archive, and may have packed it with `tar` on the host.
+    pub(crate) fn for_import(self) -> Self {
+        Self { is_from_operator: true, ..self }
     }
 
     /// A container writes the archive of a dump, and must not create a file of the host's root or
@@ -69,10 +69,12 @@ impl TreeBuilder {
         Self { is_from_container: true, ..self }
     }
 
-    /// Takes the ids of the container.
+    /// Takes ids without their origins. For example, the label of a dump has the host's id for an
+    /// owner outside the range of its node.
     pub(crate) fn set_owner(&self, directory: &Directory, uid: u32, gid: u32) -> Result {
-        let uid = to_host_id(&self.ids, self.id_source, IdKind::User, uid)?;
-        let gid = to_host_id(&self.ids, self.id_source, IdKind::Group, gid)?;
+        let ids = &self.ids;
+        let uid = to_host_id(ids, IdKind::User, translate_foreign_id(ids, IdKind::User, uid))?;
+        let gid = to_host_id(ids, IdKind::Group, translate_foreign_id(ids, IdKind::Group, gid))?;
         Ok(Inode::of_directory(directory)?.set_owner(Some(uid), Some(gid))?)
     }
 
@@ -142,8 +144,11 @@ impl TreeBuilder {
             take_origins(&mut attributes);
             attributes.xattrs.retain(|name, _| !needs_admin_capability(name));
         }
-        to_host_ids(&self.ids, self.id_source, &mut attributes)
-            .map_err(|error| error.at(&entry.path))?;
+        if self.is_from_operator {
+            translate_foreign_ids(&self.ids, &mut attributes)
+                .map_err(|error| error.at(&entry.path))?;
+        }
+        to_host_ids(&self.ids, &mut attributes).map_err(|error| error.at(&entry.path))?;
 
         let inode = self.insert(&entry.path, entry.kind == Kind::Directory, create);
         inode

@@ -32,15 +32,6 @@ const CAPABILITY_2_BYTES: usize = 20;
 
 type Translator<'a> = dyn FnMut(IdKind, u32) -> Result<u32> + 'a;
 
-/// Says what an arriving id such as 100999 means on a node whose range begins at 100000.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum IdSource {
-    /// An archive or a backup may be of release 0.2.0, which has saved the ids of the host.
-    Saved,
-    /// In a move the id is the container's, and beyond the range.
-    Node,
-}
-
 /// Prepares the description of a local file for another node, an archive or a backup.
 pub(crate) fn to_container_ids(ids: &IdMapping, entry: &mut Entry) -> Result {
     if ids.is_identity() {
@@ -54,19 +45,33 @@ pub(crate) fn to_container_ids(ids: &IdMapping, entry: &mut Entry) -> Result {
         Ok(in_container.unwrap_or(host_id))
     })?;
 
-    // A node of 0.2.0 would store the ids untranslated. It fails on the attribute of the root.
-    if origins.contains(&OF_HOST) || entry.path.is_empty() {
+    if origins.contains(&OF_HOST) {
         entry.attributes.xattrs.insert(ByteBuf::from(ORIGINS_XATTR), origins.into());
     }
     Ok(())
 }
 
+/// Translates the attributes of a file that another program has read on a host with these ranges.
+/// For example, the operator runs `tar` in the directory of a volume, and the archive has 100999.
+///
+/// An id that a container can have stays, and so do the ids of an entry that tells their origins.
+pub fn translate_foreign_ids(ids: &IdMapping, attributes: &mut Attributes) -> Result {
+    if ids.is_identity() || attributes.xattrs.contains_key(Bytes::new(ORIGINS_XATTR)) {
+        return Ok(());
+    }
+
+    translate_ids(attributes, &mut |kind, id| Ok(translate_foreign_id(ids, kind, id)))
+}
+
+pub(super) fn translate_foreign_id(ids: &IdMapping, kind: IdKind, id: u32) -> u32 {
+    match ids.to_host(kind, id) {
+        Ok(_) => id,
+        Err(_) => ids.to_container(kind, id).unwrap_or(id),
+    }
+}
+
 /// Prepares the attributes of an arriving entry for a local file.
-pub(super) fn to_host_ids(
-    ids: &IdMapping,
-    source: IdSource,
-    attributes: &mut Attributes,
-) -> Result {
+pub(super) fn to_host_ids(ids: &IdMapping, attributes: &mut Attributes) -> Result {
     let mut origins = take_origins(attributes).into_iter();
     if ids.is_identity() {
         return Ok(());
@@ -74,7 +79,7 @@ pub(super) fn to_host_ids(
 
     translate_ids(attributes, &mut |kind, id| match origins.next() {
         Some(OF_HOST) => Ok(id),
-        _ => to_host_id(ids, source, kind, id),
+        _ => to_host_id(ids, kind, id),
     })
 }
 
@@ -83,13 +88,8 @@ pub(super) fn take_origins(attributes: &mut Attributes) -> Vec<u8> {
     attributes.xattrs.remove(Bytes::new(ORIGINS_XATTR)).unwrap_or_default().into_vec()
 }
 
-pub(super) fn to_host_id(ids: &IdMapping, source: IdSource, kind: IdKind, id: u32) -> Result<u32> {
-    match ids.to_host(kind, id) {
-        Ok(host_id) => Ok(host_id),
-        // Release 0.2.0 has saved the ids of the host, and this node has the same range.
-        Err(_) if source == IdSource::Saved && ids.to_container(kind, id).is_some() => Ok(id),
-        Err(error) => Err(refused(error.to_string())),
-    }
+pub(super) fn to_host_id(ids: &IdMapping, kind: IdKind, id: u32) -> Result<u32> {
+    ids.to_host(kind, id).map_err(|error| refused(error.to_string()))
 }
 
 /// Visits the ids in the same order on each node.
@@ -163,7 +163,7 @@ mod tests {
     fn carry(attributes: Attributes, from: &IdMapping, to: &IdMapping) -> Result<Attributes> {
         let mut entry = Entry { path: ByteBuf::from("file"), kind: Kind::File, attributes };
         to_container_ids(from, &mut entry)?;
-        to_host_ids(to, IdSource::Saved, &mut entry.attributes)?;
+        to_host_ids(to, &mut entry.attributes)?;
         Ok(entry.attributes)
     }
 
@@ -199,17 +199,34 @@ mod tests {
     fn a_move_takes_no_large_id_for_an_untranslated_one() {
         let mut arrived = attributes(100_999, 70, 0);
 
-        let result = to_host_ids(&remapped(100_000), IdSource::Node, &mut arrived);
+        let result = to_host_ids(&remapped(100_000), &mut arrived);
 
         assert_refused(result, "the user 100999 is beyond the range");
     }
 
     #[test]
-    fn the_untranslated_ids_of_an_old_backup_need_the_same_range() {
-        let saved = attributes(100_999, 100_070, 100_000);
-        let restore = |first| carry(saved.clone(), &IdMapping::default(), &remapped(first));
+    fn the_ids_that_tar_has_read_on_a_host_need_the_same_range() {
+        let archived = attributes(100_999, 100_070, 100_000);
+        let import = |first| {
+            let mut imported = archived.clone();
+            translate_foreign_ids(&remapped(first), &mut imported)?;
+            to_host_ids(&remapped(first), &mut imported).map(|()| imported)
+        };
 
-        assert_eq!(restore(100_000).unwrap(), saved);
-        assert_refused(restore(200_000), "the user 100999 is beyond the range");
+        assert_eq!(import(100_000).unwrap(), archived);
+        assert_refused(import(200_000), "the user 100999 is beyond the range");
+    }
+
+    #[test]
+    fn an_id_of_one_host_is_no_foreign_id_in_the_range_of_another() {
+        let original = attributes(100_999, 100_070, 100_000);
+        let mut entry =
+            Entry { path: ByteBuf::from("file"), kind: Kind::File, attributes: original.clone() };
+        to_container_ids(&remapped(200_000), &mut entry).unwrap();
+
+        translate_foreign_ids(&remapped(100_000), &mut entry.attributes).unwrap();
+        to_host_ids(&remapped(100_000), &mut entry.attributes).unwrap();
+
+        assert_eq!(entry.attributes, original);
     }
 }

@@ -152,7 +152,7 @@ impl BackupRunner for SimulatedVolumes {
             self.bucket.contents().survey.states.push(SavedState {
                 id: snapshot.id.clone(),
                 time,
-                epoch: order.repository.epoch,
+                epoch: order.repository.epoch.expect("the writer of a state has an epoch"),
                 run: label_state_backup(&state).remove(RUN_LABEL),
             });
 

@@ -219,7 +219,7 @@ impl SecondSite {
     fn has_restorable_state(&self) -> bool {
         let epoch = self.newest.cluster().map(|cluster| cluster.epoch);
         let contents = self.volumes.bucket.contents();
-        contents.survey.choose_state(None).is_ok_and(|saved| saved.epoch == epoch)
+        contents.survey.choose_state(None).is_ok_and(|saved| Some(saved.epoch) == epoch)
     }
 }
 

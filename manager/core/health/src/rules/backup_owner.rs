@@ -73,8 +73,8 @@ fn describe_former_owner(url: &str, former: &OtherSwarm, now: Timestamp) -> Prob
         None => Finding::error(
             CHECK,
             format!(
-                "an older swarm of release 0.2.0 saved its state to {url} {age}, and still \
-                 deletes backups by its own retention"
+                "an older swarm saved its state to {url} {age} without owning it, and may still \
+                 delete backups by its own retention"
             ),
             format!("Run `swarm backup disable` there, or revoke its credentials. {ADVICE}"),
         ),

@@ -26,8 +26,8 @@ use swarm_types::{
 
 /// A swarm that has lost the target renews its notice this often.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(12 * 3600);
-/// A former owner counts as gone after this long without a trace. Release 0.2.0 leaves one only
-/// with its nightly backup.
+/// A former owner counts as gone after this long without a trace. That spans several notices, and
+/// two nightly backups.
 const TRACE_AGE_MAX: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Enough for the operator to recognize a site.
 const NAMED_MANAGERS_MAX: usize = 3;
@@ -113,7 +113,7 @@ fn find_unknown_history(
         // The leader has stored the claim, and has yet to record it.
         _ if last.epoch == epoch => true,
         Some(known) => last.rank() <= known.rank(),
-        // A state of release 0.2.0 records no claim. Each swarm descends from the epoch zero.
+        // The state is from before the first claim. Each swarm descends from the epoch zero.
         None => last.rank() == (0, 0),
     };
     if !is_claim_known {
@@ -129,7 +129,7 @@ fn find_unknown_history(
         .chain(known.map(|known| known.states_until))
         .fold(last.states_until, Timestamp::max);
     let unknown = survey.states.iter().filter(|saved| {
-        let is_of_owner = saved.epoch == Some(last.epoch) || survey.is_of_successor(saved, last);
+        let is_of_owner = saved.epoch == last.epoch || survey.is_of_successor(saved, last);
         is_of_owner && saved.time > known_until && has_unknown_run(state, saved)
     });
 
@@ -180,10 +180,10 @@ fn find_former_owner(
         traces.push(OtherSwarm { seen_at: notice.written_at, managers });
     }
 
-    // Release 0.2.0 ignores the claim. Under the first claim, its states are those of this swarm.
+    // A former owner can still store a state between its check of the claims and its next one.
     for saved in survey.states.iter().filter(|saved| saved.time > own.states_until) {
         let is_recorded = recorded_states(state).any(|snapshot| snapshot.id == saved.id);
-        if saved.epoch.is_none() && own.sequence > 0 && !is_recorded {
+        if saved.epoch != own.epoch && !is_recorded {
             traces.push(OtherSwarm { seen_at: saved.time, managers: None });
         }
     }
@@ -251,7 +251,7 @@ pub fn record_ownership(
 pub fn plan_succession(state: &State, survey: &TargetSurvey, saved_at: Timestamp) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
 
-    // A lost swarm of release 0.2.0 counts as the first owner, although it has stored no claim.
+    // The lost swarm counts as the first owner of a target that has no claim, or has lost them all.
     let implied = TargetClaim { epoch: epoch_of(state), ..TargetClaim::default() };
     let predecessor = survey.owner().cloned().unwrap_or(implied);
     let newest_at = survey.newest_state_time();

@@ -36,7 +36,7 @@ impl Leader {
         target.states.push(SavedState {
             id: format!("state-{}", target.states.len()),
             time: self.world.now,
-            epoch: state.cluster().map(|cluster| cluster.epoch),
+            epoch: state.cluster().expect("it exists").epoch,
             run: run.map(|run| run.id.to_string()),
         });
         self.world.now
@@ -152,18 +152,18 @@ fn a_copy_of_the_managers_stops_until_it_takes_over() {
 }
 
 #[test]
-fn an_old_site_of_release_0_2_is_reported_and_hides_no_state() {
+fn a_site_that_saves_without_a_claim_is_reported_and_hides_no_state() {
     let (old, _) = first_site();
-    let without_epoch = |time| SavedState { time, ..SavedState::default() };
+    let of_old_site = |time| SavedState { time, ..SavedState::default() };
     let first = old.world.now;
-    let mut target = TargetSurvey { states: vec![without_epoch(first)], ..Default::default() };
+    let mut target = TargetSurvey { states: vec![of_old_site(first)], ..Default::default() };
     let mut new = restore(&target, 10);
     assert!(new.survey(&mut target) && new.ownership().former_owner.is_none());
     let own = new.save_night(&mut target);
 
     let hour = Duration::from_secs(HOUR);
     let stale = own.after(hour);
-    target.states.push(without_epoch(stale));
+    target.states.push(of_old_site(stale));
 
     assert!(new.survey(&mut target) && new.ownership().former_owner.is_some());
     assert_eq!(choose(&target, None), Ok(own));
@@ -175,7 +175,7 @@ fn an_old_site_of_release_0_2_is_reported_and_hides_no_state() {
 }
 
 #[test]
-fn a_state_of_an_older_leader_counts_during_an_upgrade() {
+fn an_unrecorded_state_of_the_own_epoch_counts() {
     let (mut site, mut target) = first_site();
 
     let time = site.world.now.after(Duration::from_secs(HOUR));
