@@ -56,7 +56,7 @@ mod tests {
 
     /// A shell stands in for each process, and its script has the name of the first argument.
     #[tokio::test]
-    async fn only_their_own_agent_finds_the_helpers_of_0_2_0() {
+    async fn only_their_own_agent_finds_the_released_helpers() {
         let dir = tempfile::tempdir().unwrap();
         let other_dir = tempfile::tempdir().unwrap();
         let state_dir = dir.path().to_str().unwrap();

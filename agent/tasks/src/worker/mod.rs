@@ -17,6 +17,7 @@
 //! - A task starts only after those containers, and the stopping tasks of its slot and of its data,
 //!   have stopped.
 //! - Each container gets its stop signal and its grace period before its removal.
+//! - Only `worker/upgrade/` knows how the records of earlier releases differ.
 //! - Secrets, configs and registry credentials stay in memory.
 //! - The agent confirms a generation after its proxy has, so a task stops only when no proxy sends
 //!   it requests. Its stop signal then waits, for one grace period at most, until conntrack shows
@@ -47,6 +48,7 @@ mod start_gate;
 mod step;
 mod task_entry;
 mod task_worker;
+mod upgrade;
 mod watcher;
 
 pub use crate::executor::NodeContext;

@@ -24,7 +24,8 @@ use std::{
 };
 use swarm_network::{MemberConfig, NetworkConfig};
 use swarm_protocol::{
-    AgentView, Assignment, AssignmentError, Generation, PayloadCache, StatusReport,
+    AgentView, AssignedTask, Assignment, AssignmentError, Generation, PayloadCache, SharedSpec,
+    StatusReport,
 };
 use swarm_types::{Platform, TaskId, TaskState, error_chain::chain};
 use tokio::{
@@ -362,9 +363,7 @@ impl Reconciler {
             let Some(shared) = self.view.specs.get(&task.spec).cloned() else {
                 continue;
             };
-            let record = records
-                .remove(&id)
-                .unwrap_or_else(|| TaskRecord::new(&task, &shared, self.context.node_id));
+            let record = records.remove(&id).unwrap_or_else(|| self.new_record(&task, &shared));
             let goal = TaskGoal::from_desired(task.desired_state);
             let recorded = task.recorded_state;
             self.add(id, record, Some((task, shared)), goal, recorded);
@@ -459,7 +458,7 @@ impl Reconciler {
     fn add_assigned(&mut self, id: TaskId) -> Option<Observation> {
         let task = self.view.tasks.get(&id).cloned()?;
         let shared = self.view.specs.get(&task.spec).cloned()?;
-        let record = TaskRecord::new(&task, &shared, self.context.node_id);
+        let record = self.new_record(&task, &shared);
         let goal = TaskGoal::from_desired(task.desired_state);
         let recorded = task.recorded_state;
 
@@ -468,17 +467,21 @@ impl Reconciler {
         Some(if is_unreported { Observation::PresumedMissing } else { Observation::Unknown })
     }
 
+    fn new_record(&self, task: &AssignedTask, shared: &SharedSpec) -> TaskRecord {
+        TaskRecord {
+            written_data: written_data(task, shared, &self.view),
+            ..TaskRecord::new(task, shared, self.context.node_id)
+        }
+    }
+
     fn add(
         &mut self,
         id: TaskId,
-        mut record: TaskRecord,
+        record: TaskRecord,
         template: Template,
         goal: TaskGoal,
         recorded: TaskState,
     ) {
-        if let Some((task, spec)) = &template {
-            record.written_data.get_or_insert_with(|| written_data(task, spec, &self.view));
-        }
         self.has_sidecars |= record.primary.is_some();
 
         let mut entry = TaskEntry::new(record, template, goal, recorded);
@@ -615,8 +618,7 @@ impl Reconciler {
                 // The managers may give up the task and reassign its devices or its data before the
                 // next list. An ended task may have a successor here.
                 let state = entry.record.status.state;
-                let has_data =
-                    entry.record.written_data.as_ref().is_none_or(|names| !names.is_empty());
+                let has_data = !entry.record.written_data.is_empty();
                 if matches!(kind, ContainerEventKind::Started)
                     && (has_data || !entry.record.devices.is_empty() || state.is_terminal())
                     && let Some(running) = &mut self.listed_as_running

@@ -47,10 +47,9 @@ pub(crate) struct TaskRecord {
     /// The devices that no other task may have at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
-    /// The volumes and paths that the task writes. The reconciler sets them, except in a record of
-    /// 0.1.0 whose template is gone.
+    /// The volumes and paths that the task writes. The reconciler sets them in a new record.
     #[serde(default)]
-    pub(crate) written_data: Option<BTreeSet<String>>,
+    pub(crate) written_data: BTreeSet<String>,
     /// The time of the exit whose restart is counted, until the container has started.
     #[serde(default)]
     pub(crate) counted_exit: Option<Timestamp>,
@@ -96,7 +95,7 @@ impl TaskRecord {
             health_output: String::new(),
             primary: task.primary,
             primary_pid: None,
-            written_data: None,
+            written_data: BTreeSet::new(),
             counted_exit: None,
             was_stopped_by_client: false,
             attempt_times: Vec::new(),

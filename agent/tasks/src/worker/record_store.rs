@@ -7,7 +7,10 @@
 
 #![expect(clippy::disallowed_methods, reason = "these files are in the state directory")]
 
-use super::record::{RecordsById, TaskRecord};
+use super::{
+    record::{RecordsById, TaskRecord},
+    upgrade,
+};
 use crate::executor::NodeContext;
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Serialize, de::DeserializeOwned};
@@ -258,10 +261,22 @@ impl Disk {
             return Err(LoadError::Corrupt(format!("the template of task {} is missing", task.id)));
         }
 
-        let mut records = self.by_task::<TaskRecord>(RECORD)?;
-        // Earlier versions stored errors of any length, which the managers reject.
-        records.values_mut().for_each(|record| record.status.truncate_texts());
+        let records = self.load_records(&view)?;
         Ok(StoredState { view, records, node: self.value(NODE)? })
+    }
+
+    fn load_records(&self, view: &AgentView) -> Result<RecordsById, LoadError> {
+        let mut records = RecordsById::new();
+        for entry in self.db.scan_prefix(RECORD) {
+            let (key, value) = entry?;
+            let id = parse_task_id(&key, RECORD)?;
+
+            let record = upgrade::read_record(&value, id, view);
+            if let Some(record) = record.map_err(|error| LoadError::Corrupt(error.to_string()))? {
+                records.insert(id, record);
+            }
+        }
+        Ok(records)
     }
 
     fn load_specs(&self) -> Result<Vec<SharedSpec>, LoadError> {
@@ -304,9 +319,7 @@ impl Disk {
     fn by_task<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<TaskId, T>, LoadError> {
         let read = |entry: sled::Result<(sled::IVec, sled::IVec)>| {
             let (key, value) = entry?;
-            let id = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|id| id.parse().ok());
-            let id = id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))?;
-            Ok((id, decode(&value)?))
+            Ok((parse_task_id(&key, prefix)?, decode(&value)?))
         };
         self.db.scan_prefix(prefix).map(read).collect()
     }
@@ -412,6 +425,11 @@ fn record_key(id: TaskId) -> String {
 
 fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
     swarm_types::msgpack::to_vec(value)
+}
+
+fn parse_task_id(key: &[u8], prefix: &str) -> Result<TaskId, LoadError> {
+    let id = std::str::from_utf8(&key[prefix.len()..]).ok().and_then(|id| id.parse().ok());
+    id.ok_or_else(|| LoadError::Corrupt("a record without an id".into()))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {

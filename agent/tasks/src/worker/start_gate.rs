@@ -16,7 +16,6 @@ pub(super) struct StartGate<'a> {
     ports: BTreeSet<HostPort>,
     devices: BTreeSet<&'a String>,
     data: BTreeSet<&'a String>,
-    has_unknown_data: bool,
 }
 
 impl<'a> StartGate<'a> {
@@ -26,8 +25,7 @@ impl<'a> StartGate<'a> {
             gate.slots.insert(slot_name(record));
             gate.ports.extend(record.held_ports());
             gate.devices.extend(&record.devices);
-            gate.data.extend(record.written_data.iter().flatten());
-            gate.has_unknown_data |= record.written_data.is_none();
+            gate.data.extend(&record.written_data);
         }
         gate
     }
@@ -40,7 +38,7 @@ impl<'a> StartGate<'a> {
         !self.slots.contains(slot_name(record))
             && !record.host_ports.iter().any(|port| self.ports.contains(port))
             && !record.devices.iter().any(|device| self.devices.contains(device))
-            && !exclusive_data.any(|name| self.has_unknown_data || self.data.contains(name))
+            && !exclusive_data.any(|name| self.data.contains(name))
     }
 }
 

@@ -107,7 +107,7 @@ impl Actor {
             Phase::Exited(exit) if self.record.boot_id.is_some() => {
                 exit.stopped_by = Some(StopOrigin::Engine);
             }
-            // Another client or an earlier release has started the container.
+            // Another client has started the container, or the record has no boot yet.
             Phase::Running(_) => {
                 self.record.boot_id = boot_id;
                 self.report_record().await;

@@ -184,9 +184,7 @@ impl Reconciler {
             // A task that has left the assignment may still write.
             let unended =
                 self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            claims.mounted.extend(
-                unended.flat_map(|entry| entry.record.written_data.iter().flatten()).cloned(),
-            );
+            claims.mounted.extend(unended.flat_map(|entry| &entry.record.written_data).cloned());
         }
 
         self.context.copies.publish(claims);

@@ -23,7 +23,7 @@ fn record(state: TaskState) -> TaskRecord {
         name: "web.1.id".into(),
         grace: Duration::from_secs(10),
         devices: Vec::new(),
-        written_data: None,
+        written_data: [].into(),
         counted_exit: None,
         was_stopped_by_client: false,
         attempt_times: Vec::new(),
