@@ -37,6 +37,17 @@ pub enum ExecutorError {
     /// The image is not on the host. A pull with credentials may help. The text is Docker's.
     #[error("{0}")]
     NoImage(String),
+    /// Like [`Self::NoImage`], for a stack that may not use the host's copy of the image.
+    #[error("No such image: {image}; {rule}")]
+    ForbiddenCopy { image: String, rule: String },
+    /// The pull has failed with `pull_error`, and the search on other nodes needs a manager.
+    #[error("{what}")]
+    AwaitsImageSearch {
+        what: String,
+        pull_error: String,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
 }
 
 impl ExecutorError {
@@ -46,9 +57,10 @@ impl ExecutorError {
         match self {
             Self::Unreachable { .. }
             | Self::Transient { .. }
+            | Self::AwaitsImageSearch { .. }
             | Self::DriverUnreachable(_)
             | Self::Unsupported(_) => true,
-            Self::Rejected(_) | Self::NoImage(_) => false,
+            Self::Rejected(_) | Self::NoImage(_) | Self::ForbiddenCopy { .. } => false,
         }
     }
 }

@@ -19,6 +19,7 @@ use std::{
 };
 use swarm_metrics::Exposition;
 use swarm_protocol::proxy::ProxyConfig;
+use swarm_types::causes::PortRefusal;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -123,7 +124,7 @@ impl Proxy {
         self.connections.admit(ip, Limits { total, per_client }, Instant::now())
     }
 
-    pub(crate) fn list_problems(&self) -> Vec<String> {
+    pub(crate) fn list_port_refusals(&self) -> Vec<PortRefusal> {
         let snapshot = self.snapshot.load();
         let now = Instant::now();
 
@@ -132,12 +133,16 @@ impl Proxy {
             let refusing = route
                 .all_backends()
                 .filter(|backend| self.upstream.tasks.is_refusing(*backend, now));
-            refusals.extend(refusing.map(|backend| route.refusal(backend).describe()));
+            refusals.extend(refusing.map(|backend| route.refusal(backend)));
         }
+        refusals.into_iter().collect()
+    }
 
+    pub(crate) fn list_problems(&self, refusals: &[PortRefusal]) -> Vec<String> {
+        let snapshot = self.snapshot.load();
         let config_problems =
             snapshot.routes.problems.iter().chain(&snapshot.certificates.problems);
-        config_problems.cloned().chain(refusals).collect()
+        config_problems.cloned().chain(refusals.iter().map(PortRefusal::describe)).collect()
     }
 
     pub(crate) fn count_requests(&self) -> Vec<swarm_protocol::proxy::RequestCount> {

@@ -7,7 +7,7 @@ use std::{
     future::{pending, ready},
     sync::{Arc, Mutex},
 };
-use swarm_host::session::{NetworkInspector, TaskWorker, UsageSource};
+use swarm_host::session::{HostProblems, NetworkInspector, TaskWorker, UsageSource};
 use swarm_protocol::{
     Assignment, DiagnoseRequest, Generation, StatusReport,
     usage::{DiskUsage, NamedVolume, ResourceUsage, UsageReport, UsageSelection, VolumeList},
@@ -90,7 +90,7 @@ impl NetworkInspector for SyntheticHost {
         Box::pin(ready(NodeDiagnosis { findings, ..NodeDiagnosis::default() }))
     }
 
-    fn next_problems<'a>(&'a self, _: &'a [String]) -> BoxFuture<'a, Vec<String>> {
+    fn next_problems<'a>(&'a self, _: &'a HostProblems) -> BoxFuture<'a, HostProblems> {
         Box::pin(pending())
     }
 }

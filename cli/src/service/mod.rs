@@ -23,6 +23,7 @@ mod spec;
 mod stats;
 mod top;
 pub(crate) mod update;
+mod update_message;
 
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};

@@ -3,10 +3,11 @@
 use super::spec::route_entries;
 use crate::render::lines::LineWriter;
 use crate::render::list::ago;
+use crate::service::update_message::describe_update;
 use swarm_template::{duration, human};
 use swarm_types::{
     ContainerSpec, HealthConfig, Limits, Mount, Resources, Service, TaskSpec, Timestamp,
-    UpdateConfig, UpdateState, UpdateStatus, status_text::reword_update_message,
+    UpdateConfig, UpdateState, UpdateStatus,
 };
 
 const NANO: f64 = 1e9;
@@ -86,7 +87,7 @@ fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     {
         out.line(&format!(" Completed:\t{}", ago(completed, now)));
     }
-    out.line(&format!(" Message:\t{}", reword_update_message(&status.message)));
+    out.line(&format!(" Message:\t{}", describe_update(status)));
 }
 
 fn placement(out: &mut LineWriter, task: &TaskSpec) {

@@ -35,7 +35,7 @@ enum Evidence {
 
 /// 2026-01-01 as Unix time. No swarm of this implementation is older.
 const FIRST_SWARM: u64 = 1_767_225_600;
-/// The suffix of every [`ClockFault`] message. `status_text.rs` of the crate `types` finds it.
+/// The suffix of every [`ClockFault`] message.
 const ADVICE: &str = ": set the clock";
 
 impl ClockFault {

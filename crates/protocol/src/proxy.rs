@@ -202,6 +202,9 @@ pub enum FromProxy {
     Applied {
         seq: u64,
         problems: Vec<String>,
+        /// Each of these is also one of the `problems`.
+        #[serde(default)]
+        port_refusals: Vec<swarm_types::causes::PortRefusal>,
     },
     /// An OpenMetrics text.
     Metrics(String),

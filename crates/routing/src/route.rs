@@ -3,7 +3,7 @@
 use crate::{middleware::Middleware, rule::Rule};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use swarm_types::{ServiceId, status_text::PortRefusal};
+use swarm_types::{ServiceId, causes::PortRefusal};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Route {
@@ -125,9 +125,9 @@ impl Route {
 
     /// A proxy reports this in the status of its node, and the managers look for it there.
     #[must_use]
-    pub fn refusal(&self, backend: Backend) -> PortRefusal<'_> {
+    pub fn refusal(&self, backend: Backend) -> PortRefusal {
         let uses_tls = self.task_tls.is_some() && self.backends.contains(&backend);
-        PortRefusal { service: &self.service_name, port: backend.port, uses_tls }
+        PortRefusal { service: self.service_name.clone(), port: backend.port, uses_tls }
     }
 
     pub(crate) fn guards(&self) -> impl Iterator<Item = &Middleware> {

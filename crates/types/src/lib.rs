@@ -23,8 +23,7 @@
 //! - `extensions/claims.rs` alone decides which mounts hold data.
 //! - `extensions/bound_ports.rs` keeps a port with an address out of the endpoint spec, so a reader
 //!   that ignores the address opens nothing.
-//! - `status_text.rs` alone interprets the error of a task, and our other texts that are formats.
-//!   `TaskCause` has what Docker's error omits.
+//! - `objects/causes/` has the types that a decision reads in place of the text of an error.
 //! - `framing.rs` reads and writes frames with a length.
 //! - `ReadLimit` bounds what the parser of a library buffers. The programs also share `ApiVersion`,
 //!   `Backoff` and `error_chain`.
@@ -57,12 +56,12 @@ pub mod registries;
 pub mod registry_attempts;
 mod responses;
 pub mod standalone;
-pub mod status_text;
 pub mod validate;
 
 pub use anchor_address::may_be_anchor_address;
 pub use api_version::{ApiVersion, InvalidVersion};
 pub use backoff::Backoff;
+pub use causes::{CauseKind, TaskCause};
 pub use container::*;
 pub use diagnosis::*;
 pub use extensions::anonymous_volumes;
@@ -86,7 +85,9 @@ pub use objects::proxy::{
     HttpsRedirect, ProxySpec, ROUTE_LABEL, STALE_PROXY_WARNING, is_request_label,
 };
 pub use objects::tunnel::TunnelEndpoint;
-pub use objects::{container, mount, network, node, payload, service, swarm, task, task_spec};
+pub use objects::{
+    causes, container, mount, network, node, payload, service, swarm, task, task_spec,
+};
 pub use payload::*;
 pub use registries::*;
 pub use release::Release;

@@ -5,6 +5,10 @@ use crate::{NodeId, Platform, PortProtocol};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Begins the temporary errors of the network driver. dockerd keeps nothing but this text with a
+/// container that failed to start, and the agent retries such a container.
+pub const NETWORK_UNAVAILABLE: &str = "cluster network unavailable";
+
 /// The resources that one container reserves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

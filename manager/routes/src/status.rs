@@ -27,6 +27,7 @@ use swarm_template::human;
 use swarm_types::{
     CERTIFICATE_LABEL, DnsZoneStatus, Finding, NodeState, ProxySpec, SecretId, ServiceId, Severity,
     Timestamp,
+    causes::PortRefusal,
     routes::{CertificateSource, CertificateStatus, RouteList, RouteStatus},
 };
 
@@ -80,7 +81,7 @@ fn list_routes_for(state: &State, now: Timestamp, shows: Visibility<'_>) -> Rout
         shows,
         proxy,
         node_problem: check_nodes(state, proxy),
-        node_messages: state.nodes().map(|node| node.api.status.message.as_str()).collect(),
+        port_refusals: state.nodes().flat_map(|node| &node.causes.port_refusals).collect(),
         names: routed_names(state, &compiled.routes),
         secrets: SecretIndex::new(state),
         limits: RateLimits::new(state, directory_url(&proxy.acme), now),
@@ -143,7 +144,7 @@ struct StatusView<'a> {
     proxy: &'a ProxySpec,
     node_problem: Option<Finding>,
     /// The status messages of the nodes, which include the problems of their proxies.
-    node_messages: BTreeSet<&'a str>,
+    port_refusals: BTreeSet<&'a PortRefusal>,
     names: RoutedNames,
     secrets: SecretIndex,
     limits: RateLimits<'a>,
@@ -300,7 +301,7 @@ impl StatusView<'_> {
 
     fn check_port(&self, route: &Route, backend: Backend) -> Option<Finding> {
         let refusal = route.refusal(backend);
-        if !refusal.is_reported_in(self.node_messages.iter().copied()) {
+        if !self.port_refusals.contains(&refusal) {
             return None;
         }
 

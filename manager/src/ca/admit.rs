@@ -12,7 +12,7 @@ use swarm_state::{Batch, Change, Node, Object};
 use swarm_store::{ProposeError, call::CallError, epochs};
 use swarm_types::{
     Actor, Availability, Labels, Node as ApiNode, NodeDescription, NodeId, NodeSpec, NodeState,
-    NodeStatus, RemoteManager, Role, Timestamp, Version,
+    NodeStatus, RemoteManager, Role, Timestamp, Version, causes::NodeCauses,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -126,6 +126,7 @@ fn new_node(id: NodeId, role: Role, availability: Availability, now: Timestamp) 
         certificate_until: Timestamp::default(),
         key_digest: None,
         state_since: now,
+        causes: NodeCauses::default(),
         spec_version: Version::default(),
         data_path_index: 0,
         data_path_addr: None,

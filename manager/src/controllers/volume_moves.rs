@@ -30,7 +30,7 @@ use swarm_planner::{
 };
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_store::{ProposeError, Store};
-use swarm_types::{Actor, VolumeMoveId, status_text::RESTORE_FAILURE, volumes::MovePhase};
+use swarm_types::{Actor, VolumeMoveId, backups::RESTORE_FAILURE, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 
 /// The delay after a failed commit or an interrupted copy.

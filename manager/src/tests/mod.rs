@@ -2,6 +2,7 @@
 //! alone lie with the API.
 
 mod autoscaler;
+mod causes;
 mod certificates;
 mod deployer;
 mod golden;

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 pub(crate) const CALLS_FILE: &str = "crates/protocol/src/calls.rs";
 const PATHS_FILE: &str = "crates/protocol/src/paths.rs";
-/// Reads the texts that are formats, because the last release stores or sends no code for them.
-const STATUS_TEXT_FILE: &str = "crates/types/src/status_text.rs";
+/// Derives the causes that an earlier release stores or sends only as text.
+const CAUSES_DOOR: &str = "manager/core/state/src/upgrade/causes/";
+/// Hides private values in any text, and decides nothing else.
+const MASK_FILE: &str = "manager/core/access/src/private_errors.rs";
 /// Test tools check the texts that users read.
 const TEST_TOOLS: &[&str] = &["benchmarks/", "tests/simulation/", "tests/testkit/", "tests/xtask/"];
 /// Error texts of other programs that have no code.
@@ -36,8 +38,12 @@ const FOREIGN_PHRASES: &[&str] = &[
     // dockerd
     "page not found",
     "No such container:",
+    "No such image: ",
+    "task: non-zero exit ({code})",
     "Error grabbing logs: ",
     "could not find a network matching network mode",
+    // dockerd keeps nothing but this text of our network driver with a container
+    "cluster network unavailable",
     // dockerd, for a pull that fails without a response of the registry
     "dial tcp",
     "handshake timeout",
@@ -83,6 +89,7 @@ const OTHER_PHRASES: &[&str] = &[
     "ignoring IP-address (",
     // Names and markers
     "the stack file",
+    "task: task: ",
     "(of another stack)",
     "Created by swarm host add",
     " Put this into the stack file before its next deploy.",
@@ -95,12 +102,16 @@ const HARMLESS_SEARCHES: &[(&str, &str)] = &[
     ("standalone.rs", "error.contains(source)"),
     ("wait.rs", "error.contains(text)"),
     ("parser.rs", r#"message.ends_with(" action")"#),
+    ("task_error.rs", "refusal.split_once(EXEC_FAILURE)"),
     // The text is a code of OAuth.
     ("people.rs", r#"error.contains("invalid_client")"#),
     // Hides the target of the backups.
     ("view.rs", "error.contains(address)"),
     // Avoids printing the name of a host twice.
     ("hosts.rs", "error.starts_with(format)"),
+    // Avoids printing a problem of the proxy, or the word "proxy", twice.
+    ("nodes.rs", "message.trim_start_matches(PROXY_PREFIX)"),
+    ("member.rs", "problem.trim_start_matches(PROXY_PREFIX)"),
 ];
 const TESTING_METHODS: &[&str] = &["contains", "starts_with", "ends_with"];
 const PARSING_METHODS: &[&str] = &[
@@ -118,7 +129,7 @@ const PARSING_METHODS: &[&str] = &[
 ];
 /// The last word in the name of a variable or a field that holds an error.
 const ERROR_NAMES: &[&str] =
-    &["err", "error", "failure", "message", "problem", "reason", "refusal"];
+    &["detail", "err", "error", "failure", "message", "problem", "reason", "refusal"];
 /// Files that name a path of the Engine API which is spelled like one of ours.
 const ENGINE_API_PATHS: &[(&str, &str)] = &[
     ("agent/gateway/src/routes.rs", "/session/**"),
@@ -164,7 +175,9 @@ fn check_error_texts(files: &[RustFile]) -> Vec<String> {
     }
 
     let mut violations = Vec::new();
-    for file in product.filter(|file| file.path != STATUS_TEXT_FILE) {
+    let may_read_texts =
+        |file: &RustFile| file.path.starts_with(CAUSES_DOOR) || file.path == MASK_FILE;
+    for file in product.filter(|file| !may_read_texts(file)) {
         let tokens = Vec::from_iter(file.without_tests().iter().map(String::as_str));
         let mut constants = public.clone();
         constants.extend(list_constants(file).into_iter().map(|own| (own.name, own.phrases)));
@@ -345,6 +358,7 @@ mod tests {
             r#"reason.strip_prefix("undefined ")"#,
             "finding.message.contains(addr)",
             "reported.contains(&message)",
+            r#"detail.contains("denied")"#,
         ] {
             assert_eq!(count(code), 1, "{code}");
         }
@@ -352,14 +366,15 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owner_may_search_for_its_constant() {
+    fn only_the_door_may_search_for_our_texts() {
         let owner = r#"pub const A: &str = "was removed"; text.contains(A)"#;
-        let files = [(STATUS_TEXT_FILE, owner), ("agent/src/a.rs", "text.contains(A)")];
+        let door = format!("{CAUSES_DOOR}tasks.rs");
+        let files = [(door.as_str(), owner), ("crates/types/src/a.rs", "text.contains(A)")];
 
         let violations =
             check_error_texts(&files.map(|(path, text)| RustFile::parse(path, text).unwrap()));
 
-        assert!(matches!(&violations[..], [only] if only.starts_with("agent/")), "{violations:?}");
+        assert!(matches!(&violations[..], [only] if only.starts_with("crates/")), "{violations:?}");
     }
 
     #[test]

@@ -175,14 +175,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_managers_recognize_the_clock_fault_that_a_node_reports() {
-        let time = SystemTime::UNIX_EPOCH;
-        let report = swarm_pki::ClockFault::expired(time, time).to_string();
-
-        assert!(swarm_types::status_text::find_clock_fault(&report).is_some(), "{report}");
-    }
-
-    #[test]
     fn a_certificate_is_a_warning_once_its_renewal_is_overdue() {
         let day = |day: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
         let identity = NodeIdentity {

@@ -23,11 +23,15 @@ use std::{
     time::Duration,
 };
 use swarm_dataplane::Underlay;
-use swarm_host::{blocking::run_blocking, session::NetworkInspector, watch_ext::send_if_changed};
+use swarm_host::{
+    blocking::run_blocking,
+    session::{HostProblems, NetworkInspector},
+    watch_ext::send_if_changed,
+};
 use swarm_network::{NetworkConfig, Networks, host_network::observe_underlay};
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{
-    Finding, NodeDiagnosis, NodeId, Severity, error_chain::chain, status_text::without_proxy_prefix,
+    Finding, NodeDiagnosis, NodeId, Severity, causes::PROXY_PREFIX, error_chain::chain,
 };
 use tokio::{
     sync::watch,
@@ -315,7 +319,8 @@ impl MemberChecks {
             )],
             problems => problems
                 .iter()
-                .map(|problem| Finding::error("proxy", without_proxy_prefix(problem), ADVICE))
+                .map(|problem| problem.trim_start_matches(PROXY_PREFIX))
+                .map(|problem| Finding::error("proxy", problem, ADVICE))
                 .collect(),
         }
     }
@@ -427,7 +432,7 @@ impl NetworkInspector for MemberChecks {
         })
     }
 
-    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>> {
+    fn next_problems<'a>(&'a self, reported: &'a HostProblems) -> BoxFuture<'a, HostProblems> {
         let mut status = self.networks.status();
         let mut proxy_rx = self.networks.proxy.status_rx.clone();
         let mut failed_paths = self.failed_paths.subscribe();
@@ -436,11 +441,14 @@ impl NetworkInspector for MemberChecks {
             loop {
                 let mut problems = self.path_problems();
                 problems.extend(status.borrow_and_update().problems().cloned());
-                problems.extend_from_slice(&proxy_rx.borrow_and_update().problems);
+                let proxy = proxy_rx.borrow_and_update().clone();
+                problems.extend(proxy.problems);
                 for copy in self.managers.check_manager_copies() {
                     problems.push(format!("{}. {}", copy.message, copy.advice));
                 }
-                if problems != reported {
+
+                let problems = HostProblems { texts: problems, port_refusals: proxy.port_refusals };
+                if problems != *reported {
                     return problems;
                 }
 

@@ -9,6 +9,7 @@ use swarm_protocol::{
 };
 use swarm_types::{
     Nanos, NodeDescription, NodeId, Timestamp, TunnelEndpoint,
+    causes::NodeCauses,
     limits::{NODE_MESSAGE_BYTES_MAX, STATUS_TEXT_BYTES_MAX, truncate_status_text},
 };
 
@@ -31,7 +32,7 @@ pub enum Event {
     /// The host's description may have changed.
     Description(Box<NodeDescription>),
     /// The host's problems changed.
-    Problems(Vec<String>),
+    Problems(Vec<String>, NodeCauses),
     Copies(Vec<swarm_types::claims::CopyReport>),
     /// DNS and load balancing are programmed up to this generation.
     NetworksApplied(Generation),
@@ -200,8 +201,13 @@ impl SessionMachine {
             (Phase::Open, Event::Reports(reports)) => self.report(reports),
             (Phase::Open, Event::HeartbeatDue) => vec![Effect::Send(FromAgent::Heartbeat)],
             (Phase::Open, Event::Description(description)) => self.describe(*description),
-            (Phase::Open, Event::Problems(problems)) => {
-                vec![Effect::Send(FromAgent::Problems(truncate_problems(problems)))]
+            (Phase::Open, Event::Problems(problems, causes)) => {
+                let problems = Effect::Send(FromAgent::Problems(truncate_problems(problems)));
+                if causes == NodeCauses::default() {
+                    vec![problems]
+                } else {
+                    vec![Effect::Send(FromAgent::ProblemCauses(causes)), problems]
+                }
             }
             (Phase::Open, Event::Copies(reports)) if reports.is_empty() => vec![],
             (Phase::Open, Event::Copies(reports)) => vec![Effect::Send(FromAgent::Copies(reports))],
@@ -229,7 +235,7 @@ impl SessionMachine {
             )),
             // Changes since the Hello are sent after the session is open.
             Event::Description(_)
-            | Event::Problems(_)
+            | Event::Problems(..)
             | Event::Copies(_)
             | Event::ReportsChanged
             | Event::Reports(_)
@@ -500,7 +506,10 @@ mod tests {
 
     #[test]
     fn problems_are_truncated_to_the_status_limit() {
-        let effects = open().step(Event::Problems(vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9]));
+        let effects = open().step(Event::Problems(
+            vec!["x".repeat(STATUS_TEXT_BYTES_MAX / 2); 9],
+            NodeCauses::default(),
+        ));
         assert!(
             matches!(&effects[..], [Effect::Send(FromAgent::Problems(problems))] if problems.len() == 2),
             "{effects:?}"

@@ -23,5 +23,5 @@ mod tasks;
 pub use dial::{Dialer, EpochGuard, SessionStream, TlsDialer};
 pub use hints::HintListener;
 pub use questions::QuestionHandlers;
-pub use run::{ImageServer, NetworkInspector, Session, SessionState, UsageSource};
+pub use run::{HostProblems, ImageServer, NetworkInspector, Session, SessionState, UsageSource};
 pub use tasks::TaskWorker;

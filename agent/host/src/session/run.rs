@@ -30,7 +30,10 @@ use swarm_protocol::{
 };
 use swarm_types::{
     NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint,
-    hosts::COPY_ADVICE, limits::NODE_MESSAGE_BYTES_MAX, lookup::Lookup,
+    causes::{NodeCauses, PortRefusal},
+    hosts::COPY_ADVICE,
+    limits::NODE_MESSAGE_BYTES_MAX,
+    lookup::Lookup,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -96,11 +99,19 @@ impl SessionState {
     }
 }
 
+/// What the operator must know about this host.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostProblems {
+    pub texts: Vec<String>,
+    /// The meaning of the texts that are about the port of a route.
+    pub port_refusals: Vec<PortRefusal>,
+}
+
 /// Diagnoses this host and its cluster networks.
 pub trait NetworkInspector: Send + Sync + 'static {
     fn diagnose(&self, request: DiagnoseRequest) -> BoxFuture<'_, NodeDiagnosis>;
     /// Waits until the host's problems differ from `reported`, and returns them. Cancel-safe.
-    fn next_problems<'a>(&'a self, reported: &'a [String]) -> BoxFuture<'a, Vec<String>>;
+    fn next_problems<'a>(&'a self, reported: &'a HostProblems) -> BoxFuture<'a, HostProblems>;
 }
 
 /// Offers the images of this host to other nodes.
@@ -432,12 +443,12 @@ impl<T: TaskWorker> Session<T> {
         let mut period = Duration::MAX;
         let mut heartbeat_at = Instant::now();
         let network_inspector = self.network_inspector.clone();
-        let mut problems = Vec::new();
+        let mut problems = HostProblems::default();
         let mut manager_clock = None;
 
         loop {
             if machine.is_open() && self.clock_fault_changed(manager_clock.as_ref()) {
-                for effect in machine.step(Event::Problems(self.with_clock_fault(&problems))) {
+                for effect in machine.step(self.with_clock_fault(&problems)) {
                     if let Err(end) = self.perform(effect, &stream.transport.outgoing).await {
                         return end;
                     }
@@ -476,7 +487,7 @@ impl<T: TaskWorker> Session<T> {
                     if machine.is_open() =>
                 {
                     problems.clone_from(&new_problems);
-                    Event::Problems(self.with_clock_fault(&problems))
+                    self.with_clock_fault(&problems)
                 }
                 generation = next_applied_generation(&mut self.applied_generation),
                     if machine.is_open() => Event::NetworksApplied(generation),
@@ -528,9 +539,12 @@ impl<T: TaskWorker> Session<T> {
         })
     }
 
-    fn with_clock_fault(&self, problems: &[String]) -> Vec<String> {
-        let clock_problem = self.state.borrow().clock_fault.map(|fault| fault.to_string());
-        problems.iter().cloned().chain(clock_problem).collect()
+    fn with_clock_fault(&self, problems: &HostProblems) -> Event {
+        let HostProblems { mut texts, port_refusals } = problems.clone();
+        let clock_fault = self.state.borrow().clock_fault.map(|fault| fault.to_string());
+        texts.extend(clock_fault.clone());
+
+        Event::Problems(texts, NodeCauses { has_left: false, clock_fault, port_refusals })
     }
 
     async fn on_accepted(&mut self, addr: &str) {
@@ -722,8 +736,8 @@ async fn next_hint(hint_rx: &mut Option<watch::Receiver<String>>, current: &str)
 /// Cancel-safe.
 async fn next_problems(
     network_inspector: Option<&dyn NetworkInspector>,
-    reported: &[String],
-) -> Vec<String> {
+    reported: &HostProblems,
+) -> HostProblems {
     match network_inspector {
         Some(network_inspector) => network_inspector.next_problems(reported).await,
         None => std::future::pending().await,

@@ -207,16 +207,21 @@ async fn a_clock_that_the_manager_contradicts_is_reported() {
     let two_hours_ago = std::time::SystemTime::now() - std::time::Duration::from_secs(7200);
     let mut peer = cluster.session().await;
     peer.welcome_with_clock(Some(swarm_types::Timestamp::from_system(two_hours_ago))).await;
-    let problems = loop {
+    let causes = loop {
         match peer.receive().await {
             FromAgent::Heartbeat => {}
             other => break other,
         }
     };
+    let problems = peer.receive().await;
     let fault = fixture.state.borrow().clock_fault.expect("the clocks differ").to_string();
     assert!(
         fault.starts_with("this host's clock says ") && fault.ends_with(": set the clock"),
         "{fault}"
+    );
+    assert!(
+        matches!(&causes, FromAgent::ProblemCauses(causes) if causes.clock_fault.as_ref() == Some(&fault)),
+        "{causes:?}"
     );
     assert_eq!(problems, FromAgent::Problems(vec![fault]));
     fixture.stop.cancel();

@@ -33,7 +33,7 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-use swarm_types::{error_chain::chain, status_text::NETWORK_UNAVAILABLE};
+use swarm_types::{error_chain::chain, standalone::NETWORK_UNAVAILABLE};
 use tokio::sync::{mpsc, watch};
 
 /// A failed driver call. The text passes through dockerd into the task's status.

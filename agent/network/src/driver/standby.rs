@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 use swarm_host::helpers::{Helper, HelperError, Lifetime, Locator, Program, Starter, block_on};
-use swarm_types::{error_chain::chain, status_text::NETWORK_UNAVAILABLE};
+use swarm_types::{error_chain::chain, standalone::NETWORK_UNAVAILABLE};
 use tokio::{net::UnixListener, time::timeout};
 
 /// The last holder of the socket starts it: a stopping agent, or `swarm-agent.socket`.

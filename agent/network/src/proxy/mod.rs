@@ -32,8 +32,11 @@ use swarm_protocol::{
     proxy::{FromProxy, ProxyConfig, ProxyDelta, RequestCount, ToProxy},
 };
 use swarm_types::{
-    Backoff, ProxySpec, ServiceId, canary::CanaryCounts, error_chain::chain,
-    limits::truncate_status_text, status_text::PROXY_PREFIX,
+    Backoff, ProxySpec, ServiceId,
+    canary::CanaryCounts,
+    causes::{PROXY_PREFIX, PortRefusal},
+    error_chain::chain,
+    limits::truncate_status_text,
 };
 use tokio::{
     process::Child,
@@ -61,6 +64,7 @@ pub struct ProxyStatus {
     /// Whether a proxy has confirmed a config of this agent.
     pub is_serving: bool,
     pub problems: Vec<String>,
+    pub port_refusals: Vec<PortRefusal>,
 }
 
 #[derive(Clone)]
@@ -332,11 +336,13 @@ impl ProxyLoop {
             tracing::warn!(problem, "the proxy has a problem");
         }
 
+        let refusals = self.connection.iter().flat_map(|connection| &connection.port_refusals);
+        let port_refusals = refusals.take(PROBLEMS_MAX).cloned().collect();
         let is_serving =
             self.connection.as_ref().is_some_and(|connection| connection.confirmed.is_some());
         send_if_changed(
             &self.status_tx,
-            ProxyStatus { is_desired: self.is_desired, is_serving, problems },
+            ProxyStatus { is_desired: self.is_desired, is_serving, problems, port_refusals },
         );
     }
 }
@@ -352,6 +358,7 @@ struct ProxyConnection {
     unconfirmed: VecDeque<SentUpdate>,
     confirmed: Option<Generation>,
     problems: Vec<String>,
+    port_refusals: Vec<PortRefusal>,
 }
 
 struct SentUpdate {
@@ -373,6 +380,7 @@ impl ProxyConnection {
             unconfirmed: VecDeque::new(),
             confirmed: None,
             problems: Vec::new(),
+            port_refusals: Vec::new(),
         })
     }
 
@@ -401,7 +409,8 @@ impl ProxyConnection {
 
     /// Waits for one confirmation. Cancel-safe.
     async fn receive(&mut self) -> Result<(), ControlError> {
-        let FromProxy::Applied { seq, problems } = self.client.receive().await? else {
+        let FromProxy::Applied { seq, problems, port_refusals } = self.client.receive().await?
+        else {
             return Err(ControlError::Unexpected);
         };
 
@@ -409,6 +418,7 @@ impl ProxyConnection {
         let newest = self.unconfirmed.drain(..count).next_back().ok_or(ControlError::Unexpected)?;
         self.confirmed = Some(newest.generation);
         self.problems = problems;
+        self.port_refusals = port_refusals;
         Ok(())
     }
 }

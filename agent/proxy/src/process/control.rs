@@ -44,29 +44,30 @@ async fn serve_connection(
     let mut acks = FuturesOrdered::new();
     loop {
         tokio::select! {
-            message = frames.receive(), if acks.len() < PENDING_ACKS_MAX => match message? {
-                Some(ToProxy::Update { seq, delta }) => {
-                    config.apply(delta);
-                    proxy.configure(&config);
-                    acks.push_back(proxy.upstream.tasks.wait_for_retired().map(move |()| seq));
+                    message = frames.receive(), if acks.len() < PENDING_ACKS_MAX => match message? {
+                        Some(ToProxy::Update { seq, delta }) => {
+                            config.apply(delta);
+                            proxy.configure(&config);
+                            acks.push_back(proxy.upstream.tasks.wait_for_retired().map(move |()| seq));
+                        }
+                        Some(ToProxy::RequestCounts) => {
+                            frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?;
+                        }
+                        Some(ToProxy::CanaryCounts) => {
+                            let counts = proxy.upstream.tasks.canary_counts();
+                            frames.send(&FromProxy::CanaryCounts(counts)).await?;
+                        }
+                        Some(ToProxy::Metrics) => {
+                            frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?;
+                        }
+                        Some(ToProxy::Avoid(tasks)) => proxy.upstream.tasks.mark_unreachable(&tasks),
+                        None => return Ok(()),
+                    },
+                    Some(seq) = acks.next() => {
+                        let port_refusals = proxy.list_port_refusals();
+        let problems = proxy.list_problems(&port_refusals);
+                        frames.send(&FromProxy::Applied { seq, problems, port_refusals }).await?;
+                    }
                 }
-                Some(ToProxy::RequestCounts) => {
-                    frames.send(&FromProxy::RequestCounts(proxy.count_requests())).await?;
-                }
-                Some(ToProxy::CanaryCounts) => {
-                    let counts = proxy.upstream.tasks.canary_counts();
-                    frames.send(&FromProxy::CanaryCounts(counts)).await?;
-                }
-                Some(ToProxy::Metrics) => {
-                    frames.send(&FromProxy::Metrics(proxy.encode_metrics())).await?;
-                }
-                Some(ToProxy::Avoid(tasks)) => proxy.upstream.tasks.mark_unreachable(&tasks),
-                None => return Ok(()),
-            },
-            Some(seq) = acks.next() => {
-                let problems = proxy.list_problems();
-                frames.send(&FromProxy::Applied { seq, problems }).await?;
-            }
-        }
     }
 }

@@ -163,7 +163,7 @@ impl TestProxy {
     pub(crate) async fn wait_for_ack(&mut self) -> Vec<String> {
         loop {
             match self.receive().await.unwrap() {
-                FromProxy::Applied { seq, problems } if seq == self.seq => return problems,
+                FromProxy::Applied { seq, problems, .. } if seq == self.seq => return problems,
                 _ => {}
             }
         }

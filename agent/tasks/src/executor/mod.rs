@@ -33,6 +33,7 @@ mod port_handover;
 mod process_exit;
 mod pull_failure;
 mod slot_volumes;
+mod task_error;
 mod throttle;
 
 pub use crate::log_files::LogChunks;
@@ -42,6 +43,7 @@ pub use files::{FilesError, TaskFile, task_files};
 pub use local_data::{CopyObservation, LocalData, ProtectedVolumes};
 pub use pull_failure::PullFailure;
 pub use swarm_host::engine_error::{ExecutorError, ExecutorFuture};
+pub(crate) use task_error::TaskError;
 
 use futures_util::{
     StreamExt as _,

@@ -4,7 +4,6 @@ use http::StatusCode;
 use std::io;
 use swarm_engine::EngineError;
 use swarm_rpc::RpcError;
-use swarm_types::status_text::WRONG_ARCHITECTURE;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
@@ -37,9 +36,8 @@ pub enum ImageError {
     )]
     OnlyOnWorker { name: String, hostname: String },
     #[error(
-        "{}the swarm has the image {name} only for {architecture}; constrain the service with \
-         node.platform.arch",
-        WRONG_ARCHITECTURE
+        "wrong architecture: the swarm has the image {name} only for {architecture}; constrain the \
+         service with node.platform.arch"
     )]
     OtherArchitecture { name: String, architecture: String },
     #[error("the description of the image is invalid")]

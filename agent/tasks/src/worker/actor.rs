@@ -19,7 +19,7 @@ use super::{
 };
 use crate::executor::{
     ContainerConfig, ContainerId, Executor, ExecutorError, FilesError, NodeContext, Phase,
-    RunningStatus, TaskFile, task_files,
+    RunningStatus, TaskError, TaskFile, task_files,
 };
 use pre_stop::HookProgress;
 use restart::RestartTimers;
@@ -298,9 +298,9 @@ impl Actor {
     async fn handle_result(&mut self, result: Result<(), StepError>, progress: &mut LoopState) {
         match result {
             Ok(()) => progress.backoff.reset(),
-            Err(StepError::Final { message, text }) => {
+            Err(StepError::Final { message, error }) => {
                 self.observed = Observation::Stale;
-                let step = after_fatal_error(&self.record, message, text);
+                let step = after_fatal_error(&self.record, message, error);
                 self.record.apply(step, None, now());
                 self.log_state();
                 self.remove_files_if_terminal().await;
@@ -314,8 +314,14 @@ impl Actor {
                 );
                 self.observed = Observation::Stale;
                 if is_reported {
-                    self.report_transient_error(error.to_string()).await;
+                    self.report_transient_error(TaskError::from(&error)).await;
                 }
+                self.wait_to_retry(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
+            }
+            Err(StepError::Delayed(error)) => {
+                tracing::debug!(task = %self.id, error = %error.text, "retrying a refused operation");
+                self.observed = Observation::Stale;
+                self.report_transient_error(error).await;
                 self.wait_to_retry(progress.backoff.next_seeded_delay(progress.jitter_seed)).await;
             }
         }
@@ -375,10 +381,8 @@ impl Actor {
             && !failure.has_local_copy
             && !self.credentials_may_help(progress)
         {
-            return Err(StepError::Final {
-                message: None,
-                text: failure.describe(&format!("No such image: {}", config.spec.image)),
-            });
+            let missing = ExecutorError::NoImage(format!("No such image: {}", config.spec.image));
+            return Err(StepError::Final { message: None, error: failure.explain(&missing) });
         }
 
         self.files(config)?;
@@ -401,20 +405,9 @@ impl Actor {
         self.require_volumes().await?;
 
         let created = self.context.executor.create(&config).await;
-        let describe = |text: String| match &progress.pull_failure {
-            Some(failure) => failure.describe(&text),
-            None => text,
-        };
         let created = created.map_err(|error| match error {
-            ExecutorError::NoImage(text) if self.credentials_may_help(progress) => {
-                let what = format!(
-                    "{} (waiting for a manager, which may have credentials for its registry)",
-                    describe(text)
-                );
-                StepError::classify(ExecutorError::Transient { what, source: None })
-            }
-            ExecutorError::NoImage(text) => {
-                StepError::Final { message: None, text: describe(text) }
+            ExecutorError::NoImage(_) | ExecutorError::ForbiddenCopy { .. } => {
+                self.explain_missing_image(&error, progress)
             }
             error => StepError::classify(error),
         })?;
@@ -426,6 +419,20 @@ impl Actor {
             Phase::Running(_) | Phase::Exited(_) => Observation::Stale,
         };
         Ok(())
+    }
+
+    fn explain_missing_image(&self, missing: &ExecutorError, progress: &LoopState) -> StepError {
+        let mut error = match &progress.pull_failure {
+            Some(failure) => failure.explain(missing),
+            None => TaskError::from(missing),
+        };
+
+        if self.credentials_may_help(progress) {
+            error.text += " (waiting for a manager, which may have credentials for its registry)";
+            StepError::Delayed(error)
+        } else {
+            StepError::Final { message: None, error }
+        }
     }
 
     async fn start(&mut self, id: ContainerId) -> Result<(), StepError> {
@@ -446,7 +453,7 @@ impl Actor {
         started.map_err(|error| match error {
             ExecutorError::Rejected(text) => StepError::Final {
                 message: None,
-                text: format!("starting container failed: {text}"),
+                error: TaskError::of_refusal(format!("starting container failed: {text}")),
             },
             temporary => StepError::classify(temporary),
         })
@@ -570,8 +577,10 @@ impl Actor {
     }
 
     fn container_config(&self) -> Result<ContainerConfig, StepError> {
-        let unresolved =
-            |text: String| StepError::Final { message: Some("resolving controller failed"), text };
+        let unresolved = |text: String| StepError::Final {
+            message: Some("resolving controller failed"),
+            error: TaskError::other(text),
+        };
         let Some((task, shared)) = &self.template else {
             return Err(unresolved("the task's template is gone".into()));
         };
@@ -628,7 +637,9 @@ impl Actor {
                     error: ExecutorError::Transient { what: error.to_string(), source: None },
                     is_reported: true,
                 },
-                error => StepError::Final { message: None, text: error.to_string() },
+                error => {
+                    StepError::Final { message: None, error: TaskError::other(error.to_string()) }
+                }
             },
         )
     }
@@ -710,10 +721,11 @@ impl Actor {
     }
 
     /// Shows the error in the task's status, unless it is already there.
-    async fn report_transient_error(&mut self, mut err: String) {
-        truncate_status_text(&mut err);
-        if self.record.status.err != err && !self.record.status.state.is_terminal() {
-            self.record.status.err = err;
+    async fn report_transient_error(&mut self, mut error: TaskError) {
+        truncate_status_text(&mut error.text);
+        if self.record.status.err != error.text && !self.record.status.state.is_terminal() {
+            self.record.status.set_error(error.kind, error.text);
+            self.record.status.truncate_texts();
             self.record.status.timestamp = now();
             self.report_record().await;
         }
@@ -760,8 +772,10 @@ async fn wait_for_directive(
 enum StepError {
     Final {
         message: Option<&'static str>,
-        text: String,
+        error: TaskError,
     },
+    /// A refusal that does not end the task yet. The task's status shows it during the retries.
+    Delayed(TaskError),
     /// `is_reported` shows the error in the task's status during the retries.
     Temporary {
         error: ExecutorError,
@@ -771,11 +785,10 @@ enum StepError {
 
 impl StepError {
     fn classify(error: ExecutorError) -> Self {
-        match error {
-            ExecutorError::Rejected(text) | ExecutorError::NoImage(text) => {
-                Self::Final { message: None, text }
-            }
-            error => Self::Temporary { error, is_reported: true },
+        if error.is_temporary() {
+            Self::Temporary { error, is_reported: true }
+        } else {
+            Self::Final { message: None, error: TaskError::from(&error) }
         }
     }
 }

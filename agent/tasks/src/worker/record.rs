@@ -2,7 +2,8 @@
 //! the template.
 
 use crate::executor::{
-    Container, ContainerId, ExitStatus, Health, Phase, RunningStatus, StopOrigin, container_config,
+    Container, ContainerId, ExitStatus, Health, Phase, RunningStatus, StopOrigin, TaskError,
+    container_config,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
@@ -70,12 +71,12 @@ pub(crate) struct Transition {
     pub state: TaskState,
     /// `None` keeps the previous message.
     pub message: Option<&'static str>,
-    pub err: String,
+    pub error: Option<TaskError>,
 }
 
 impl Transition {
     pub(crate) fn to(state: TaskState, message: &'static str) -> Self {
-        Self { state, message: Some(message), err: String::new() }
+        Self { state, message: Some(message), error: None }
     }
 
     /// The container serves. This also completes a restart.
@@ -155,7 +156,9 @@ impl TaskRecord {
         self.status.check = check;
 
         let health_output = running.health_output.trim().to_owned();
-        self.status.cause = TaskCause { health_output, ..TaskCause::default() }.into_field();
+        self.status.edit_cause(|cause| {
+            *cause = TaskCause { kind: cause.kind.take(), health_output, ..TaskCause::default() };
+        });
         self.status.truncate_texts();
         if let Some(container) = &mut self.status.container_status {
             container.healthy = running.health == Health::Healthy;
@@ -194,7 +197,6 @@ impl TaskRecord {
         if let Some(message) = transition.message {
             self.status.message = message.to_owned();
         }
-        self.status.err = transition.err;
 
         if transition.state.is_terminal() && self.status.check.take().is_some() {
             self.status.cause = None;
@@ -202,6 +204,10 @@ impl TaskRecord {
         if matches!(transition.state, TaskState::Failed | TaskState::Complete) {
             let exit = observed.and_then(Container::exit);
             self.status.cause = self.cause_of(transition.state, exit).into_field();
+        }
+        match transition.error {
+            Some(error) => self.status.set_error(error.kind, error.text),
+            None => self.status.clear_error(),
         }
         if ends_restart && let Some(restarts) = &mut self.status.restarts {
             restarts.in_progress = false;
@@ -319,7 +325,10 @@ impl TaskRecord {
         if let Some(end) = end {
             restarts.exit_code = exit.exit_code;
             restarts.cause = self.cause_of(end.state, Some(exit));
-            restarts.err = end.err;
+            if let Some(error) = end.error {
+                restarts.cause.kind = Some(error.kind);
+                restarts.err = error.text;
+            }
             if RunEnd::of(end.state, Some(&restarts.cause)).uses_attempt() {
                 restarts.attempts = restarts.attempts.saturating_add(1);
                 self.attempt_times.push(now);
@@ -330,7 +339,7 @@ impl TaskRecord {
         self.was_stopped_by_client = exit.stopped_by == Some(StopOrigin::Client);
         self.status.restarts = Some(Box::new(restarts));
         self.status.message = "restarting".to_owned();
-        self.status.err.clear();
+        self.status.clear_error();
         self.status.truncate_texts();
 
         self.mark_exited(now);

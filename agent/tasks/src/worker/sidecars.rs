@@ -13,15 +13,13 @@ use super::{
     restart::RestartInput,
     step::{Action, StepInput, TaskGoal, step},
 };
-use crate::executor::Phase;
+use crate::executor::{Phase, TaskError};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 use swarm_protocol::{AssignedTask, SharedSpec};
-use swarm_types::{
-    CheckState, TaskState, limits::truncate_status_text, status_text::WAITING_FOR_SIDECARS,
-};
+use swarm_types::{CauseKind, CheckState, TaskState, limits::truncate_status_text};
 
 /// No process has this id, so it stands for one that has ended.
 const ENDED_PID: i64 = 0;
@@ -65,7 +63,7 @@ impl PrimaryState {
             .map(|status| status.pid)
             .filter(|pid| *pid != 0);
 
-        // Without the message the record may be new, and lack the process of a running container.
+        // Without that cause the record may be new, and lack the process of a running container.
         let has_stopped =
             goal >= TaskGoal::Stopped && pid.is_none() && record.status.is_waiting_for_sidecars();
         let has_ended = record.status.state.is_terminal() || has_stopped;
@@ -267,5 +265,8 @@ fn step_primary(record: &TaskRecord, input: &StepInput<'_>, sidecars: &SidecarSt
         return Action::Wait;
     }
 
-    Action::Transition(Transition { state: status.state, message: Some(WAITING_FOR_SIDECARS), err })
+    Action::Transition(Transition {
+        error: Some(TaskError { kind: CauseKind::AwaitsSidecars, text: err }),
+        ..Transition::to(status.state, "waiting for its sidecars")
+    })
 }

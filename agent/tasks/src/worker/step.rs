@@ -6,8 +6,8 @@ use super::{
     record::{TaskRecord, Transition},
     restart::{RestartInput, RestartStep, plan_restart},
 };
-use crate::executor::{Container, ExitStatus, Health, Phase, RunningStatus, StopOrigin};
-use swarm_types::{CheckState, TaskState};
+use crate::executor::{Container, ExitStatus, Health, Phase, RunningStatus, StopOrigin, TaskError};
+use swarm_types::{CauseKind, CheckState, TaskState};
 
 /// The desired state of a task, reduced to the cases that a node distinguishes. It only goes
 /// forward.
@@ -305,67 +305,84 @@ fn stop_unhealthy(record: &TaskRecord) -> Action {
 /// the task of a service also completes after `docker stop`. The texts for other codes than 0 are
 /// Docker's.
 fn after_exit(record: &TaskRecord, exit: &ExitStatus, input: &StepInput<'_>) -> Transition {
-    let cause = if record.unhealthy { unhealthy_cause(record) } else { &exit.error };
+    let cause = match unhealthy_cause(record) {
+        None if !exit.error.is_empty() => Some(TaskError::of_refusal(exit.error.clone())),
+        unhealthy => unhealthy,
+    };
+
     match (exit.exit_code, cause) {
-        (0, "") => match exit.stopped_by {
+        (0, None) => match exit.stopped_by {
             Some(StopOrigin::Engine) => {
-                ran_and_failed("the engine stopped the container".to_owned())
+                ran_and_failed(TaskError::other("the engine stopped the container".to_owned()))
             }
             Some(StopOrigin::Client) if input.is_job => {
-                ran_and_failed("another client stopped the container".to_owned())
+                ran_and_failed(TaskError::other("another client stopped the container".to_owned()))
             }
             Some(StopOrigin::Client) | None => Transition::to(TaskState::Complete, "finished"),
         },
-        (0, cause) => ran_and_failed(cause.to_owned()),
-        (code, cause) => ran_and_failed(exit_text(code, cause)),
+        (0, Some(cause)) => ran_and_failed(cause),
+        (code, cause) => ran_and_failed(exit_error(code, cause)),
     }
 }
 
 /// Fails a task whose container no longer exists.
 fn after_loss(record: &TaskRecord, input: &StepInput<'_>) -> Transition {
-    let unhealthy = if record.unhealthy { unhealthy_cause(record) } else { "" };
     match input.reported_exit_code {
-        Some(code) if code != 0 => failed(exit_text(code, unhealthy)),
-        _ => failed(format!("No such container: {}", record.name)),
+        Some(code) if code != 0 => failed(exit_error(code, unhealthy_cause(record))),
+        _ => failed(TaskError::other(format!("No such container: {}", record.name))),
     }
 }
 
-fn unhealthy_cause(record: &TaskRecord) -> &'static str {
-    if record.stale_socket {
-        "the agent restarted and replaced the socket that the container mounts"
+/// Returns why the agent has stopped the container as unhealthy, if it has.
+fn unhealthy_cause(record: &TaskRecord) -> Option<TaskError> {
+    if !record.unhealthy {
+        return None;
+    }
+
+    let (kind, text) = if record.stale_socket {
+        (CauseKind::Other, "the agent restarted and replaced the socket that the container mounts")
     } else {
-        "dockerexec: unhealthy container"
-    }
+        (CauseKind::Unhealthy, "dockerexec: unhealthy container")
+    };
+    Some(TaskError { kind, text: text.to_owned() })
 }
 
-fn exit_text(code: i64, cause: &str) -> String {
-    match cause {
-        "" => format!("task: non-zero exit ({code})"),
-        cause => format!("task: non-zero exit ({code}): {cause}"),
-    }
+fn exit_error(code: i64, cause: Option<TaskError>) -> TaskError {
+    let exit = format!("task: non-zero exit ({code})");
+    let Some(cause) = cause else {
+        return TaskError { kind: CauseKind::Exit { code, detail: String::new() }, text: exit };
+    };
+
+    let text = format!("{exit}: {}", cause.text);
+    let kind = match cause.kind {
+        // The code only tells how the program took the stop.
+        CauseKind::Unhealthy => CauseKind::Unhealthy,
+        _ => CauseKind::Exit { code, detail: cause.text },
+    };
+    TaskError { kind, text }
 }
 
 /// The container did start, even if it exited before the first inspection.
-fn ran_and_failed(err: String) -> Transition {
-    Transition { message: Some("started"), ..failed(err) }
+fn ran_and_failed(error: TaskError) -> Transition {
+    Transition { message: Some("started"), ..failed(error) }
 }
 
-fn failed(err: String) -> Transition {
-    Transition { state: TaskState::Failed, message: None, err }
+fn failed(error: TaskError) -> Transition {
+    Transition { state: TaskState::Failed, message: None, error: Some(error) }
 }
 
 /// Rejects a task that has not reached `Starting`, and fails any other.
 pub(crate) fn after_fatal_error(
     record: &TaskRecord,
     message: Option<&'static str>,
-    err: String,
+    error: TaskError,
 ) -> Transition {
     let state = if record.status.state < TaskState::Starting {
         TaskState::Rejected
     } else {
         TaskState::Failed
     };
-    Transition { state, message, err }
+    Transition { state, message, error: Some(error) }
 }
 
 #[cfg(test)]

@@ -327,6 +327,7 @@ async fn health_decides_when_a_task_runs_and_fails() {
     fixture.engine.set_health(one.id, Health::Unhealthy);
     let status = fixture.reaches(one.id, TaskState::Failed).await;
     assert_eq!(status.err, "task: non-zero exit (143): dockerexec: unhealthy container");
+    assert_eq!(status.cause_kind(), Some(&swarm_types::CauseKind::Unhealthy));
 }
 
 #[tokio::test(start_paused = true)]

@@ -173,7 +173,7 @@ pub(super) fn describe_failure(
         }
         (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
         (state, "") => state.to_string(),
-        _ => status.short_error(),
+        _ => shorten_exit(status),
     };
     let cause =
         if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
@@ -181,4 +181,10 @@ pub(super) fn describe_failure(
     let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
     let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
     log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)
+}
+
+/// Returns the error with "exit 3" in place of Docker's "task: non-zero exit (3)".
+fn shorten_exit(status: &swarm_types::TaskStatus) -> String {
+    let code = status.container_status.as_ref().map_or(0, |container| container.exit_code);
+    status.err.replacen(&format!("task: non-zero exit ({code})"), &format!("exit {code}"), 1)
 }

@@ -23,7 +23,18 @@ pub(super) fn is_past_running(state: TaskState) -> bool {
 pub(super) fn is_running(task: &Task) -> bool {
     !is_past_running(task.desired_state)
         && task.status.state == TaskState::Running
-        && !task.status.has_failed_reload()
+        && !may_have_old_files(task)
+}
+
+/// Whether a running task could not reload its secrets and configs. A server that names no cause
+/// leaves that open for each error that it does not explain.
+pub(super) fn may_have_old_files(task: &Task) -> bool {
+    let status = &task.status;
+    if status.cause_kind().is_some() {
+        return status.has_failed_reload();
+    }
+
+    status.state == TaskState::Running && !status.err.is_empty() && task.explanation.is_empty()
 }
 
 pub(super) fn is_healthy(task: &Task) -> bool {
@@ -130,6 +141,29 @@ fn truncate_error(error: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_running_task_counts_unless_its_error_may_be_a_failed_reload() {
+        use serde_json::json;
+
+        for (error, kind, explanation, counts) in [
+            ("", None, "", true),
+            ("any words", Some("reload_failed"), "", false),
+            ("the engine is unreachable", Some("other"), "", true),
+            ("any words", None, "", false),
+            ("a member is behind", None, "The task keeps running.", true),
+        ] {
+            let cause = kind.map(|kind| json!({"Kind": {"Type": kind}}));
+            let task = serde_json::from_value(json!({
+                "ID": "a".repeat(25), "Version": {"Index": 1}, "Spec": {},
+                "CreatedAt": "2024-01-01T00:00:00Z", "UpdatedAt": "2024-01-01T00:00:00Z",
+                "DesiredState": "running", "Explanation": explanation,
+                "Status": {"State": "running", "Err": error, "Cause": cause},
+            }));
+
+            assert_eq!(is_running(&task.unwrap()), counts, "{error} {kind:?}");
+        }
+    }
 
     #[test]
     fn long_errors_are_cut_to_one_line() {

@@ -3,12 +3,10 @@
 use super::slots::{BARS_MAX, is_healthy, is_running, line, representatives};
 use super::{failures::is_updating, job, message::ProgressMessage};
 use crate::error::CliError;
+use crate::service::update_message::describe_update;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_types::{
-    FailureAction, RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState,
-    status_text::reword_update_message,
-};
+use swarm_types::{FailureAction, RELOAD_LABEL, Service, Task, TaskState, Timestamp, UpdateState};
 
 /// Default time for which all tasks must keep running before the service counts as converged.
 pub(super) const MONITOR: Duration = Duration::from_secs(5);
@@ -68,7 +66,7 @@ impl Tracker {
         }
 
         if let Some(status) = &service.update_status {
-            let message = reword_update_message(&status.message);
+            let message = describe_update(status);
             match status.state {
                 UpdateState::Updating => self.rolling_back = false,
                 // An update may complete although its tasks fail, so the tasks decide.

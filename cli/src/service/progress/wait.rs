@@ -7,7 +7,7 @@ use super::message::ProgressMessage;
 use super::obstacles::{read_obstacles, wait_for_dependencies};
 use super::screen::Screen;
 use super::sidecars::wait_for_sidecars;
-use super::slots::is_running;
+use super::slots::{is_running, may_have_old_files};
 use super::tracker::{PollOutcome, Tracker};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
@@ -17,6 +17,7 @@ use crate::render::canary::read_canary;
 use crate::service::extensions::schedule::{describe_next_run, read_schedule};
 use crate::service::flags::WaitFlags;
 use crate::service::logs::read_tail;
+use crate::service::update_message::describe_update;
 use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,7 +26,6 @@ use swarm_types::{
     deploy::{CanaryStatus, ServiceObstacles},
     members::{MemberSettings, PRIMARY_LABEL, PrimaryProbe},
     sidecar::is_sidecar,
-    status_text::{reword_update_message, task_in_update_message},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -248,7 +248,7 @@ impl<'a> ServiceWait<'a> {
         // The history may no longer hold the task that stopped an update. The update's message
         // still has the reason.
         if let Some(status) = &service.update_status
-            && let Some(id) = task_in_update_message(&status.message)
+            && let Some(id) = status.failed_task
             && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await
         {
             self.failures.latest = Some(task);
@@ -264,7 +264,7 @@ impl<'a> ServiceWait<'a> {
             outcome = PollOutcome::Failed(CliError::new(format!(
                 "service {} was not updated: {}",
                 self.name,
-                reword_update_message(&status.message)
+                describe_update(status)
             )));
         } else if let Some(canary) = read_canary(&service, self.cli).await? {
             outcome = self.poll_canary(&service, &canary, messages).await?;
@@ -421,7 +421,7 @@ impl<'a> ServiceWait<'a> {
         };
 
         if now >= RELOAD_TIMEOUT
-            && let Some(task) = tasks.iter().find(|task| task.status.has_failed_reload())
+            && let Some(task) = tasks.iter().find(|task| may_have_old_files(task))
         {
             return Ok(PollOutcome::Failed(CliError::new(format!(
                 "service {} did not converge: {}",

@@ -44,6 +44,8 @@ pub enum LeaderMessage {
     Problems {
         node_id: NodeId,
         problems: Vec<String>,
+        #[serde(default)]
+        causes: swarm_types::causes::NodeCauses,
         /// Set if the sender has refused the node's session. `problems` is then empty.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         epoch_claim: Option<EpochClaim>,

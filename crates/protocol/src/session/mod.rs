@@ -109,6 +109,8 @@ pub enum FromAgent {
     /// Messages for the operator: resources that a task or a network cannot get, or a wrong clock.
     /// A session starts with none.
     Problems(Vec<String>),
+    /// What the next [`Self::Problems`] mean. The agent omits it if they have no cause.
+    ProblemCauses(swarm_types::causes::NodeCauses),
     /// The copies whose condition differs from their claim. The agent repeats them, so a manager
     /// may drop the message.
     Copies(Vec<CopyReport>),

@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 use std::io;
-use swarm_types::status_text::INVALID_MESSAGE;
 
 pub(super) type Result<T = ()> = std::result::Result<T, VolumeError>;
 
@@ -19,7 +18,7 @@ pub enum VolumeError {
 impl VolumeError {
     #[must_use]
     pub fn unexpected_message() -> Self {
-        refused(INVALID_MESSAGE)
+        refused("a node sent an invalid message")
     }
 
     /// Names the file in a refusal.

@@ -1,5 +1,6 @@
 //! Defines the objects of the Engine API and their parts.
 
+pub mod causes;
 pub mod container;
 pub(crate) mod dns_provider;
 pub(crate) mod dns_zone;

@@ -179,6 +179,12 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The task that the message blames for a pause or a rollback. Docker does not have this field.
+    #[serde(rename = "FailedTaskID", skip_serializing_if = "Option::is_none")]
+    pub failed_task: Option<crate::TaskId>,
+    /// The leader has rolled back a canary by itself. Docker does not have this field.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_canary_rollback: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

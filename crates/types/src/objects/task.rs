@@ -2,7 +2,7 @@
 //! actor may perform.
 
 use crate::{
-    GenericResource, Labels, NodeId, PortConfig, Resources, ServiceId, TaskId, TaskSpec, Timestamp,
+    GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskCause, TaskId, TaskSpec, Timestamp,
     Version, is_default, limits::truncate_status_text, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,8 @@ pub struct TaskStatus {
     pub state: TaskState,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The reason why the task failed or is pending. Empty otherwise.
+    /// The reason why the task failed or is pending. Empty otherwise. It is only for people, and
+    /// programs read `cause`. [`Self::set_error`] sets both.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub err: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -175,39 +176,6 @@ pub enum CheckState {
     /// The process has neither passed its health check nor used up the retries.
     Pending,
     Failing,
-}
-
-/// The facts that Docker's error of a task omits.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct TaskCause {
-    /// The container ended because its engine or its host stopped.
-    #[serde(skip_serializing_if = "is_default")]
-    pub engine_stopped: bool,
-    /// The program exited with 0 after a client of the engine had sent it a signal, as
-    /// `docker stop` does.
-    #[serde(skip_serializing_if = "is_default")]
-    pub client_stopped: bool,
-    /// A client started the container after the end of its task, and the agent has stopped it.
-    #[serde(skip_serializing_if = "is_default")]
-    pub client_started: bool,
-    /// The kernel killed a process of the container for lack of memory.
-    #[serde(rename = "OOMKilled", skip_serializing_if = "is_default")]
-    pub oom_killed: bool,
-    /// What the last failed health check printed. It is as private as the log of the task.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub health_output: String,
-    /// What a pending task and its sidecars lack on the suitable node that lacks least.
-    #[serde(skip_serializing_if = "is_default")]
-    pub shortage: Resources,
-}
-
-impl TaskCause {
-    /// Returns `None` if no fact is set.
-    #[must_use]
-    pub fn into_field(self) -> Option<Box<Self>> {
-        if is_default(&self) { None } else { Some(Box::new(self)) }
-    }
 }
 
 /// The restarts of a task's container, as its agent reports them. The counts only grow, so a report
@@ -258,6 +226,7 @@ impl TaskStatus {
         }
 
         status.state = self.current_state();
+        status.hide_cause_kinds();
         if let Some(crash) = self.unhealed_crash()
             && status.err.is_empty()
         {
@@ -360,17 +329,9 @@ impl TaskStatus {
 
     /// Truncates the texts to the stored length.
     pub fn truncate_texts(&mut self) {
-        truncate_status_text(&mut self.message);
-        truncate_status_text(&mut self.err);
+        self.texts_mut().into_iter().for_each(truncate_status_text);
         if let Some(container) = &mut self.container_status {
             truncate_status_text(&mut container.container_id);
-        }
-        if let Some(cause) = &mut self.cause {
-            truncate_status_text(&mut cause.health_output);
-        }
-        if let Some(restarts) = &mut self.restarts {
-            truncate_status_text(&mut restarts.err);
-            truncate_status_text(&mut restarts.cause.health_output);
         }
     }
 }

@@ -16,7 +16,6 @@ use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_store::Peer;
 use swarm_types::{
     Availability, InvalidWord, Labels, NodeSpec, REBOOT_LABEL, Role, Version, record_lasting_drain,
-    status_text::find_clock_fault,
 };
 
 pub(crate) struct UpdateNode {
@@ -116,7 +115,7 @@ impl StatefulSteps for UpdateNode {
 /// affect the quorum.
 fn check_role_change(state: &State, peers: &[Peer], node: &Node, desired: Role) -> ApiResult<()> {
     let promotes = node.api.spec.role == Role::Worker && desired == Role::Manager;
-    if promotes && let Some(fault) = find_clock_fault(&node.api.status.message) {
+    if promotes && let Some(fault) = &node.causes.clock_fault {
         return Err(ApiError::failed_precondition(format!(
             "node {} cannot be promoted, it reports: {fault}",
             node.id()

@@ -274,12 +274,7 @@ async fn a_payload_stays_while_an_update_may_roll_back_to_it() {
             let (status, body) =
                 world.update("web", world.stored(id).version.index, &new_spec).await;
             assert_eq!(status, StatusCode::OK, "{body}");
-            let update = state.map(|state| UpdateStatus {
-                state,
-                started_at: None,
-                completed_at: None,
-                message: String::new(),
-            });
+            let update = state.map(|state| UpdateStatus { state, ..UpdateStatus::default() });
             world.put(Object::Service(Arc::new(Service { update, ..world.stored(id) }))).await;
 
             let (status, body) = world.delete(&format!("/{kind}s/old")).await;

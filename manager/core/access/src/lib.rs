@@ -46,6 +46,7 @@ mod client_group;
 mod credentials;
 mod expiry;
 mod principal;
+mod private_errors;
 pub mod resolve;
 pub mod sso;
 mod view;
@@ -78,6 +79,7 @@ pub use payloads::{
 };
 pub use policy::{PolicyError, describe_update, update_policy};
 pub use principal::{Denial, InvalidCredential, Principal, PrincipalName, credential_rights};
+pub use private_errors::is_private_error;
 pub use quota::{check_quota, stack_usage};
 pub use registries::{
     check_login_scope, credentials_for_lookup, credentials_for_service, credentials_for_template,

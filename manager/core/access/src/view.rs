@@ -1,13 +1,15 @@
 //! Decides which objects, and which of their fields, a principal sees.
 
-use crate::Principal;
+use crate::{
+    Principal,
+    private_errors::{find_private_part, find_restore_failure},
+};
 use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Key, Network, Service, State, Task};
 use swarm_types::{
     Labels, Node, NodeDescription, NodeSpec, NodeStatus, PayloadSpec, TaskSpec, TaskStatus,
     access::{GrantKind, Right, UserRole, stack_of},
     backups::BackupLocation,
-    status_text::{find_private_part, find_restore_failure},
 };
 
 pub use swarm_types::REDACTED;

@@ -5,7 +5,7 @@ use crate::{
     slots::{Phase, image_name},
     usage::limits,
 };
-use swarm_access::View;
+use swarm_access::{View, is_private_error};
 use swarm_planner::{
     volumes::last_awaited_backup,
     waiting::{SLOW_START, is_slow_start, waiting_reason},
@@ -13,9 +13,8 @@ use swarm_planner::{
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{
-    GenericResource, Resources, TaskSpec, TaskState, Timestamp,
-    access::Right,
-    status_text::{Filter, TaskError, is_private_error},
+    CauseKind, GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right,
+    causes::Filter,
 };
 
 const READ_LOG: &str = "Read the log of the task.";
@@ -44,78 +43,89 @@ impl Reason {
     pub fn of(state: &State, task: &Task, now: Timestamp) -> Self {
         let text = &task.status.err;
         let template = state.spec(task.spec).map(|spec| &spec.template);
-        let Some(error) = TaskError::of(&task.status) else {
+        if text.is_empty() {
             return explain_phase(state, task, now);
+        }
+
+        let kind = match task.status.cause_kind() {
+            // A task that was shut down without a node keeps its error, but no longer waits.
+            Some(kind) if kind.precedes_assignment() && task.status.state.is_terminal() => {
+                &CauseKind::Other
+            }
+            Some(kind) => kind,
+            None => &CauseKind::Other,
         };
+        let image = template.map_or("", image_name);
 
         let cause = task.status.cause.as_deref();
         let oom_killed = cause.is_some_and(|cause| cause.oom_killed);
         let shortage = cause.map(|cause| describe_shortage(&cause.shortage)).unwrap_or_default();
 
-        match error {
+        match kind {
             _ if is_private_error(text) => Self::new(text, ""),
             _ if cause.is_some_and(|cause| cause.engine_stopped) => {
                 Self::new("the container ended because its engine or its host stopped", "")
             }
-            TaskError::Unhealthy if oom_killed => explain_oom_kill(
+            CauseKind::Unhealthy if oom_killed => explain_oom_kill(
                 "the container failed its health check",
                 "one of its processes",
                 template,
             ),
-            TaskError::Exit { code, .. } if oom_killed => {
-                let victim = if code == "137" { "it" } else { "one of its processes" };
+            CauseKind::Exit { code, .. } if oom_killed => {
+                let victim = if *code == 137 { "it" } else { "one of its processes" };
                 explain_oom_kill(
                     &format!("the container exited with code {code}"),
                     victim,
                     template,
                 )
             }
-            TaskError::Unhealthy => {
+            CauseKind::Unhealthy => {
                 Self::new("the container failed its health check", CHECK_HEALTH)
             }
-            TaskError::Exit { code, detail } => explain_exit(code, detail),
-            TaskError::MissingImage { cause: "", detail } => {
+            CauseKind::Exit { code, detail } => explain_exit(*code, detail),
+            CauseKind::MissingImage { detail } => {
                 Self::new(format!("the image is not available: {detail}"), CHECK_IMAGE)
             }
-            TaskError::MissingImage { cause, .. } => Self::new(
-                format!("the image {} is not available: {cause}", template.map_or("", image_name)),
-                CHECK_IMAGE,
-            ),
-            TaskError::UnusableImage { cause, remedy } => Self::new(
-                format!(
-                    "the image {} is not available: {cause}; {remedy}",
-                    template.map_or("", image_name)
-                ),
-                "",
-            ),
+            CauseKind::PullFailed { detail } => {
+                Self::new(format!("the image {image} is not available: {detail}"), CHECK_IMAGE)
+            }
+            // The detail has the advice.
+            CauseKind::ForbiddenImage { detail } | CauseKind::WrongArchitecture { detail } => {
+                Self::new(format!("the image {image} is not available: {detail}"), "")
+            }
             // The nodes that another filter has rejected may be more, but more resources would let
             // the task run.
-            TaskError::NoNode(_) if !shortage.is_empty() => Self::new(
+            CauseKind::NoNode { .. } if !shortage.is_empty() => Self::new(
                 format!("there is {text}: the best node lacks {shortage}"),
                 placement_advice(Filter::Resource),
             ),
-            TaskError::Volume if !shortage.is_empty() => Self::new(
+            CauseKind::Volume { .. } if !shortage.is_empty() => Self::new(
                 format!("{text}: the node lacks {shortage}"),
                 "Lower the reservations of the service, or of others on that node.",
             ),
-            TaskError::NoNode(filter) => {
+            CauseKind::NoNode { filters } => {
+                let filter = filters.first().copied().unwrap_or(Filter::Ready);
                 Self::new(format!("there is {text}"), placement_advice(filter))
             }
-            TaskError::Command(cause) => {
-                Self::new(format!("the command could not start: {cause}"), CHECK_COMMAND)
+            CauseKind::Command { detail } => {
+                Self::new(format!("the command could not start: {detail}"), CHECK_COMMAND)
             }
             // The text has the advice.
-            TaskError::Volume => match last_awaited_backup(state, task) {
+            CauseKind::Volume { .. } => match last_awaited_backup(state, task) {
                 Some(taken_at) => Self::new(
                     format!("{text}; the last backup is {} old", describe_age(taken_at, now)),
                     "",
                 ),
                 None => Self::new(text, ""),
             },
-            TaskError::Network => {
+            CauseKind::Network => {
                 Self::new(text, "Free an address or a port, or give the service another network.")
             }
-            TaskError::Unknown => {
+            CauseKind::SearchingVolumes
+            | CauseKind::Unfit
+            | CauseKind::AwaitsSidecars
+            | CauseKind::ReloadFailed
+            | CauseKind::Other => {
                 Self::new(text, "Remove this cause on the node, or correct the service.")
             }
         }
@@ -180,7 +190,8 @@ pub fn explain_cause(view: &View, task: &Task) -> String {
         return explain_last_crash(view, task);
     }
 
-    if task.status.cause.is_some() { explain_error(view, task) } else { String::new() }
+    let knows_more = task.status.cause.as_ref().is_some_and(|cause| cause.has_further_facts());
+    if knows_more { explain_error(view, task) } else { String::new() }
 }
 
 /// Says in sentences why the node last restarted the task in place. Empty if it never has.
@@ -241,16 +252,19 @@ fn describe_shortage(shortage: &Resources) -> String {
     parts.join(" and ")
 }
 
-fn explain_exit(code: &str, detail: &str) -> Reason {
+fn explain_exit(code: i64, detail: &str) -> Reason {
+    if !detail.is_empty() {
+        return Reason::new(format!("the container exited with code {code}: {detail}"), READ_LOG);
+    }
+
     let (meaning, advice) = match code {
-        _ if !detail.is_empty() => (detail, READ_LOG),
-        "126" => (": its command is not executable", CHECK_COMMAND),
-        "127" => (": a command was not found", CHECK_COMMAND),
-        "132" => (": it used an instruction that this processor lacks (SIGILL)", CHECK_COMMAND),
-        "134" => (": the program aborted (SIGABRT)", READ_LOG),
-        "137" => (": it was killed (SIGKILL)", READ_LOG),
-        "139" => (": the program crashed with a segmentation fault (SIGSEGV)", READ_LOG),
-        "143" => (": another program stopped it (SIGTERM)", READ_LOG),
+        126 => (": its command is not executable", CHECK_COMMAND),
+        127 => (": a command was not found", CHECK_COMMAND),
+        132 => (": it used an instruction that this processor lacks (SIGILL)", CHECK_COMMAND),
+        134 => (": the program aborted (SIGABRT)", READ_LOG),
+        137 => (": it was killed (SIGKILL)", READ_LOG),
+        139 => (": the program crashed with a segmentation fault (SIGSEGV)", READ_LOG),
+        143 => (": another program stopped it (SIGTERM)", READ_LOG),
         _ => ("", READ_LOG),
     };
 
@@ -271,13 +285,13 @@ fn placement_advice(filter: Filter) -> &'static str {
             "Change the placement labels of the service, or make room on a node that \
              satisfies them."
         }
-        Filter::OutdatedAgent => "Upgrade the nodes.",
         Filter::HostAddress => {
             "Change the address of the port and run `swarm stack deploy`, or make room on the node \
              that has it."
         }
         Filter::HostPort | Filter::MaxReplicas => "Run fewer replicas, or add a node.",
         Filter::Ready => "Start or activate a node.",
+        Filter::Unknown => "",
     }
 }
 

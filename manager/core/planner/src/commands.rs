@@ -186,8 +186,8 @@ pub fn start_rollback(service: &mut Service, message: &str, now: Timestamp) {
         Some(UpdateStatus {
             state: UpdateState::RollbackStarted,
             started_at: Some(now),
-            completed_at: None,
             message: message.to_owned(),
+            ..UpdateStatus::default()
         })
     };
 }

@@ -6,7 +6,7 @@
 use crate::predicates::is_on_node;
 use std::sync::Arc;
 use swarm_state::{Change, Node, Object, State, Task};
-use swarm_types::{NodeState, TaskState, Timestamp};
+use swarm_types::{NodeState, TaskState, Timestamp, causes::NodeCauses};
 
 /// What the operator knows about the hosts of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub fn plan_restored_nodes(state: &State, hosts: FormerHosts, now: Timestamp) ->
     for stored in state.nodes().filter(|node| node.api.status.state != NodeState::Down) {
         let mut node = Node { state_since: now, ..Node::clone(stored) };
         node.api.status.state = node_state;
-        message.clone_into(&mut node.api.status.message);
+        node.set_status_message(message, NodeCauses::default());
         changes.push(Change::update(Object::Node(Arc::new(node))));
     }
 

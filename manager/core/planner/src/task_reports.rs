@@ -7,7 +7,8 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
-    Actor, NodeId, Resources, TaskCause, TaskId, TaskRestarts, TaskState, TaskStatus, Timestamp,
+    Actor, CauseKind, NodeId, Resources, TaskCause, TaskId, TaskRestarts, TaskState, TaskStatus,
+    Timestamp,
     anonymous_volumes::{VOLUMES_PER_SLOT_MAX, is_keepable_target},
 };
 
@@ -108,12 +109,9 @@ fn record(
     // The agent does not know that the task was shut down. After a reboot it would report a
     // failure.
     if to.is_terminal() && task.release_stop() {
-        task.status = TaskStatus {
-            state: TaskState::Shutdown,
-            message: "shutdown".into(),
-            err: String::new(),
-            ..task.status
-        };
+        task.status.state = TaskState::Shutdown;
+        task.status.message = "shutdown".into();
+        task.status.clear_error();
     }
 
     if to == TaskState::Shutdown && task.is_unfit() {
@@ -169,16 +167,13 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
         status.check = None;
     }
 
-    // Only the scheduler knows of a shortage.
-    status.cause = status
-        .cause
-        .and_then(|cause| TaskCause { shortage: Resources::default(), ..*cause }.into_field());
+    status.edit_cause(drop_planner_facts);
 
     status.restarts = status.restarts.filter(|restarts| restarts.count > 0);
     if let Some(restarts) = &mut status.restarts {
         restarts.count = restarts.count.min(RESTARTS_MAX);
         restarts.attempts = restarts.attempts.min(restarts.count);
-        restarts.cause.shortage = Resources::default();
+        drop_planner_facts(&mut restarts.cause);
         restarts.is_rejoin = is_rejoin(restarts, task);
     }
 
@@ -191,6 +186,16 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
     ports.iter_mut().for_each(|port| port.name.clear());
 
     status
+}
+
+/// Only the planner knows of a shortage, and why a task has no node or has lost it.
+fn drop_planner_facts(cause: &mut TaskCause) {
+    cause.shortage = Resources::default();
+    if let Some(kind) = &mut cause.kind
+        && (kind.precedes_assignment() || *kind == CauseKind::Unfit)
+    {
+        *kind = CauseKind::Other;
+    }
 }
 
 /// A sidecar that follows its primary reports a restart without an error, and uses no attempt.

@@ -3,7 +3,7 @@
 use crate::predicates::{ended_by_itself, is_desired};
 use std::{sync::Arc, time::Duration};
 use swarm_state::Task;
-use swarm_types::{TaskState, Timestamp, status_text::TaskError};
+use swarm_types::{CauseKind, TaskState, Timestamp, causes::Filter};
 
 /// A task without an error counts as waiting after this time in one state.
 pub const SLOW_START: Duration = Duration::from_secs(60);
@@ -30,10 +30,10 @@ pub fn waiting_reason(task: &Task, now: Timestamp) -> Option<&'static str> {
         return None;
     }
 
-    Some(match TaskError::of(&task.status) {
-        Some(TaskError::NoNode(filter)) => filter.label(),
-        Some(TaskError::Volume) => "volume",
-        Some(TaskError::Network) => "network",
+    Some(match task.status.cause_kind() {
+        Some(CauseKind::NoNode { filters }) => filters.first().unwrap_or(&Filter::Ready).label(),
+        Some(CauseKind::Volume { .. }) => "volume",
+        Some(CauseKind::Network) => "network",
         _ if state < TaskState::Assigned => "scheduling",
         _ if task.delayed_until(now).is_some() => "restart_delay",
         _ if state == task.desired_state => "predecessor",
@@ -83,30 +83,25 @@ mod tests {
     #[test]
     fn each_phase_of_a_start_has_its_reason() {
         let now = Timestamp::from_nanos(1);
-        for (state, desired_state, err, is_delayed, expected) in [
-            (Pending, Running, "", false, Some("scheduling")),
-            (
-                Pending,
-                Running,
-                "no suitable node (insufficient resources on 2 nodes)",
-                false,
-                Some("resources"),
-            ),
-            (Pending, Running, "network a not found", false, Some("network")),
-            (Ready, Ready, "", true, Some("restart_delay")),
-            (Ready, Ready, "", false, Some("predecessor")),
-            (Preparing, Running, "the engine is unreachable", false, Some("preparing")),
-            (Starting, Running, "", false, Some("starting")),
-            (Running, Running, "", false, None),
-            (Pending, Shutdown, "", false, None),
+        let no_node = CauseKind::NoNode { filters: vec![Filter::Resource, Filter::Ready] };
+        for (state, desired_state, kind, is_delayed, expected) in [
+            (Pending, Running, None, false, Some("scheduling")),
+            (Pending, Running, Some(no_node), false, Some("resources")),
+            (Pending, Running, Some(CauseKind::Network), false, Some("network")),
+            (Ready, Ready, None, true, Some("restart_delay")),
+            (Ready, Ready, None, false, Some("predecessor")),
+            (Preparing, Running, Some(CauseKind::Other), false, Some("preparing")),
+            (Starting, Running, None, false, Some("starting")),
+            (Running, Running, None, false, None),
+            (Pending, Shutdown, None, false, None),
         ] {
             let mut task = swarm_fixtures::task(
                 TaskId::from_random([1; 16]),
                 SpecId::from_random([1; 16]),
                 now,
             );
-            (task.status.state, task.desired_state, task.status.err) =
-                (state, desired_state, err.to_owned());
+            (task.status.state, task.desired_state) = (state, desired_state);
+            task.status.edit_cause(|cause| cause.kind = kind);
             if is_delayed {
                 task.delay_start(Timestamp::from_nanos(2));
             }

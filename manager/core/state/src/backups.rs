@@ -246,6 +246,9 @@ pub struct BackupFailure {
     pub count: u32,
     /// The error of the last attempt.
     pub error: String,
+    /// The last attempt has failed because the disk of its node lacked space.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub lacked_space: bool,
 }
 
 /// The backup or the verification of some sources. Several runs may be active.

@@ -12,7 +12,7 @@
 //!   connectivity and waits six more grace periods.
 
 use std::{collections::BTreeMap, time::Duration};
-use swarm_types::{NodeId, SessionId, Timestamp, status_text::NODE_LEFT};
+use swarm_types::{NodeId, SessionId, Timestamp};
 
 /// A session that a digest listed within this time takes precedence over another session of the
 /// same node. Digests arrive once a second.
@@ -45,13 +45,28 @@ pub(crate) enum NodeLiveness {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LivenessChange {
     /// The node is down for the given reason.
-    Down(NodeId, &'static str),
+    Down(NodeId, DownCause),
     /// A digest lists a session of a node that was down.
     Ready(NodeId),
 }
 
-/// Docker's status message for a node that missed its heartbeats.
-pub(super) const HEARTBEAT_FAILURE: &str = "heartbeat failure";
+/// Why a node is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DownCause {
+    HeartbeatFailure,
+    /// The node has run `swarm leave`.
+    Left,
+}
+
+impl DownCause {
+    /// Returns the status message of the node. The first one is Docker's.
+    pub(super) fn message(self) -> &'static str {
+        match self {
+            Self::HeartbeatFailure => "heartbeat failure",
+            Self::Left => "node left the swarm",
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
@@ -180,7 +195,7 @@ impl Liveness {
 
         match self.nodes.insert(node, NodeLiveness::Down { ended }) {
             Some(NodeLiveness::Down { .. }) => Vec::new(),
-            _ => vec![LivenessChange::Down(node, NODE_LEFT)],
+            _ => vec![LivenessChange::Down(node, DownCause::Left)],
         }
     }
 
@@ -317,7 +332,7 @@ impl Liveness {
                 };
             } else {
                 *entry = NodeLiveness::Down { ended: None };
-                changes.push(LivenessChange::Down(node, HEARTBEAT_FAILURE));
+                changes.push(LivenessChange::Down(node, DownCause::HeartbeatFailure));
             }
         }
 
@@ -373,11 +388,14 @@ mod tests {
         liveness.closed(node(1), session(1), BROKEN_GRACE, at(0));
         liveness.closed(node(2), session(2), GRACE, at(0));
         assert_eq!(liveness.tick(GRACE, at(2)), []);
-        assert_eq!(liveness.tick(GRACE, at(3)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
+        assert_eq!(
+            liveness.tick(GRACE, at(3)),
+            [LivenessChange::Down(node(1), DownCause::HeartbeatFailure)]
+        );
         liveness.digest(&[(node(3), session(3))], GRACE, at(9));
         assert_eq!(
             liveness.tick(GRACE, at(10)),
-            [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]
+            [LivenessChange::Down(node(2), DownCause::HeartbeatFailure)]
         );
         assert_eq!(liveness.tick(GRACE, at(18)), []);
     }
@@ -397,7 +415,7 @@ mod tests {
         assert_eq!(liveness.tick(GRACE, at(19)), []);
         assert_eq!(
             liveness.tick(GRACE, at(20)),
-            [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]
+            [LivenessChange::Down(node(1), DownCause::HeartbeatFailure)]
         );
         let back = liveness.digest(&[(node(2), session(2))], GRACE, at(21));
         assert_eq!(back, [LivenessChange::Ready(node(2))]);
@@ -413,7 +431,10 @@ mod tests {
         }
         assert_eq!(liveness.tick(GRACE, at(6)), []);
         // Node 2 has a session, so its agent is alive although its manager is dead.
-        assert_eq!(liveness.tick(GRACE, at(7)), [LivenessChange::Down(node(1), HEARTBEAT_FAILURE)]);
+        assert_eq!(
+            liveness.tick(GRACE, at(7)),
+            [LivenessChange::Down(node(1), DownCause::HeartbeatFailure)]
+        );
         liveness.shorten_deadline(node(3), at(30));
         assert_eq!(liveness.tick(GRACE, at(20)).len(), 2, "the deadline is never extended");
     }
@@ -491,7 +512,7 @@ mod tests {
         assert_eq!(liveness.tick(GRACE, at(30)), []);
         assert_eq!(
             liveness.tick(GRACE, at(33)),
-            [LivenessChange::Down(node(2), HEARTBEAT_FAILURE)]
+            [LivenessChange::Down(node(2), DownCause::HeartbeatFailure)]
         );
     }
 }

@@ -363,9 +363,10 @@ impl LeaderTerm {
         for node in state.nodes() {
             let recorded = node.api.status.state;
             match self.liveness.is_down(node.id()) {
-                Some(true) if recorded != NodeState::Down => self
-                    .writes
-                    .queue_liveness(node.id(), NodeUpdate::Down(liveness::HEARTBEAT_FAILURE)),
+                Some(true) if recorded != NodeState::Down => self.writes.queue_liveness(
+                    node.id(),
+                    NodeUpdate::Down(liveness::DownCause::HeartbeatFailure),
+                ),
                 Some(false) if recorded != NodeState::Ready => {
                     self.writes.queue_liveness(node.id(), NodeUpdate::Ready)
                 }
@@ -406,7 +407,7 @@ impl LeaderTerm {
             LeaderMessage::OutdatedAgent { node_id }
             | LeaderMessage::Register { node_id, standing: None, .. } => {
                 self.liveness.keep_up(node_id, at.after(REFUSAL_GRACE));
-                let problem = NodeUpdate::Problems(describe_outdated_agent());
+                let problem = NodeUpdate::Problems(describe_outdated_agent(), Default::default());
                 self.writes.queue_request(node_id, problem, response_tx);
             }
             LeaderMessage::Description { node_id, description } => self.writes.queue_request(
@@ -424,10 +425,11 @@ impl LeaderTerm {
                 self.liveness.extend_deadline(node_id, at.after(REFUSAL_GRACE));
                 self.writes.queue_request(node_id, NodeUpdate::Refused(claim), response_tx);
             }
-            LeaderMessage::Problems { node_id, problems, epoch_claim: None } => {
+            LeaderMessage::Problems { node_id, problems, mut causes, epoch_claim: None } => {
                 let mut text = problems.join("; ");
                 truncate_status_text(&mut text);
-                self.writes.queue_request(node_id, NodeUpdate::Problems(text), response_tx);
+                swarm_state::upgrade::causes::derive_node_causes(&mut causes, &text);
+                self.writes.queue_request(node_id, NodeUpdate::Problems(text, causes), response_tx);
             }
             LeaderMessage::Statuses { node_id, reports } => {
                 let request = StatusRequest { node_id, reports, response_tx };

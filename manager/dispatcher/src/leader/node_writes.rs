@@ -6,7 +6,7 @@
 
 use super::{
     host_choice::{Candidate, record_copy},
-    liveness::Liveness,
+    liveness::{DownCause, Liveness},
     node_claims::restrict_claims,
 };
 use crate::now;
@@ -20,7 +20,8 @@ use swarm_protocol::{CloseReason, HostStanding, LeaderResponse};
 use swarm_state::{Change, Node, Object};
 use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
 use swarm_types::{
-    Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp, hosts::HostAddress,
+    Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp, causes::NodeCauses,
+    hosts::HostAddress,
 };
 use tokio::sync::oneshot;
 
@@ -49,11 +50,11 @@ pub(crate) enum NodeUpdate {
     CopyGone(Option<std::net::IpAddr>),
     Description(Box<NodeDescription>),
     /// The host's problems, for the status message; empty if there are none.
-    Problems(String),
+    Problems(String, NodeCauses),
     /// The node got no session, because it knows a newer state.
     Refused(EpochClaim),
     /// The node is down for the given reason.
-    Down(&'static str),
+    Down(DownCause),
     Ready,
 }
 
@@ -80,12 +81,15 @@ impl NodeUpdate {
             Self::CopyGone(ip) => node.hosts.copies.retain(|copy| copy.address.ip() != *ip),
             Self::Description(description) => set_description(node, description),
             // A node that is down keeps the reason as its status message.
-            Self::Problems(problems) if node.api.status.state == NodeState::Ready => {
-                problems.clone_into(&mut node.api.status.message)
+            Self::Problems(problems, causes) if node.api.status.state == NodeState::Ready => {
+                node.set_status_message(problems, causes.clone());
             }
-            Self::Problems(_) => {}
+            Self::Problems(..) => {}
             Self::Refused(claim) => node.epoch_claim = Some(*claim),
-            Self::Down(reason) => set_state(node, NodeState::Down, reason, at),
+            Self::Down(cause) => {
+                set_state(node, NodeState::Down, cause.message(), at);
+                node.causes.has_left = *cause == DownCause::Left;
+            }
             Self::Ready if node.api.status.state == NodeState::Ready => {}
             Self::Ready => set_state(node, NodeState::Ready, "", at),
         }
@@ -98,7 +102,7 @@ impl NodeUpdate {
             | Self::CopyRuns(_)
             | Self::CopyGone(_)
             | Self::Description(_)
-            | Self::Problems(_)
+            | Self::Problems(..)
             | Self::Refused(_) => true,
             Self::Down(_) => liveness.is_down(node) == Some(true),
             Self::Ready => liveness.is_down(node) == Some(false),
@@ -124,7 +128,7 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, at: Timestamp) {
         node.state_since = at;
     }
     node.api.status.state = state;
-    message.clone_into(&mut node.api.status.message);
+    node.set_status_message(message, NodeCauses::default());
 }
 
 #[derive(Debug)]

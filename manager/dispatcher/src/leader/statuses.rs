@@ -63,6 +63,10 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
     // A node can appear twice after a reconnect. Its last report of each task wins.
     let mut by_node: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     for request in requests {
+        for report in &mut request.reports {
+            swarm_state::upgrade::causes::derive_task_cause(&mut report.status);
+        }
+
         let reports =
             std::mem::take(&mut request.reports).into_iter().map(|r| (r.task_id, r.status));
         by_node.entry(request.node_id).or_default().extend(reports);

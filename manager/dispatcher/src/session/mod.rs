@@ -43,7 +43,6 @@ use swarm_types::{
     EpochClaim, NodeDescription, NodeId, SessionId, TaskId,
     hosts::HostAddress,
     limits::{NODE_MESSAGE_BYTES_MAX, truncate_status_text},
-    status_text::find_clock_fault,
 };
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
@@ -418,9 +417,7 @@ impl Session {
                     Ok(Ok(message)) => {
                         received_at = Instant::now();
                         if let FromAgent::Problems(problems) = &message {
-                            reports_clock_fault = problems
-                                .iter()
-                                .any(|problem| find_clock_fault(problem).is_some());
+                            reports_clock_fault = outbox.causes_of(problems).clock_fault.is_some();
                         }
                         if reports_clock_fault {
                             self.send(&FromManager::Clock(self.shared.link.clock())).await?;
@@ -700,13 +697,7 @@ fn handle_report(
         | FromAgent::Usage { .. } => Ok(()),
         FromAgent::Statuses { seq, mut reports } => {
             for StatusReport { status, .. } in &mut reports {
-                replace_control(&mut status.message);
-                replace_control(&mut status.err);
-                status.cause.iter_mut().for_each(|cause| replace_control(&mut cause.health_output));
-                if let Some(restarts) = &mut status.restarts {
-                    replace_control(&mut restarts.err);
-                    replace_control(&mut restarts.cause.health_output);
-                }
+                status.texts_mut().into_iter().for_each(replace_control);
             }
 
             outbox.report(seq, reports);
@@ -715,6 +706,12 @@ fn handle_report(
         FromAgent::Description(description) => {
             check_description(&description)?;
             outbox.set_description(description);
+            Ok(())
+        }
+        FromAgent::ProblemCauses(mut causes) => {
+            causes.bound_report();
+            causes.clock_fault.iter_mut().for_each(replace_control);
+            outbox.announce_causes(causes);
             Ok(())
         }
         FromAgent::Problems(mut problems) => {

@@ -4,7 +4,9 @@
 use crate::{claim_table::NAME_BYTES_MAX, shared::DispatcherState};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_protocol::{COPY_REPORTS_MAX, LeaderMessage, LeaderResponse, StatusReport};
-use swarm_types::{NodeDescription, NodeId, TaskId, TaskStatus, claims::CopyReport};
+use swarm_types::{
+    NodeDescription, NodeId, TaskId, TaskStatus, causes::NodeCauses, claims::CopyReport,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -26,6 +28,10 @@ pub(crate) struct Outbox {
     statuses: BTreeMap<TaskId, TaskStatus>,
     description: Option<Box<NodeDescription>>,
     agent_problems: Vec<String>,
+    /// What `agent_problems` mean.
+    agent_causes: NodeCauses,
+    /// What the agent's next problems mean.
+    announced_causes: NodeCauses,
     session_problem: Option<&'static str>,
     has_new_problems: bool,
     /// Runs beside `in_flight`, so that it delays no status.
@@ -42,6 +48,8 @@ impl Outbox {
             statuses: BTreeMap::new(),
             description: None,
             agent_problems: Vec::new(),
+            agent_causes: NodeCauses::default(),
+            announced_causes: NodeCauses::default(),
             session_problem: None,
             has_new_problems: false,
             copies: None,
@@ -71,7 +79,19 @@ impl Outbox {
         self.description = Some(description);
     }
 
+    pub(super) fn announce_causes(&mut self, causes: NodeCauses) {
+        self.announced_causes = causes;
+    }
+
+    /// Returns what the problems mean that the agent has just sent.
+    pub(super) fn causes_of(&self, problems: &[String]) -> NodeCauses {
+        let mut causes = self.announced_causes.clone();
+        swarm_state::upgrade::causes::derive_node_causes(&mut causes, &problems.join("; "));
+        causes
+    }
+
     pub(super) fn set_problems(&mut self, problems: Vec<String>) {
+        self.agent_causes = std::mem::take(&mut self.announced_causes);
         self.agent_problems = problems;
         self.has_new_problems = true;
     }
@@ -142,7 +162,8 @@ impl Outbox {
                 .into_iter()
                 .chain(self.agent_problems.iter().cloned())
                 .collect();
-            let message = LeaderMessage::Problems { node_id, problems, epoch_claim: None };
+            let causes = self.agent_causes.clone();
+            let message = LeaderMessage::Problems { node_id, problems, causes, epoch_claim: None };
             return Some(self.spawn_delivery(message, None));
         }
 

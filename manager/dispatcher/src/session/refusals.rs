@@ -84,8 +84,12 @@ impl DispatcherState {
         ));
         tracing::warn!(%node_id, ?claim, "{reason}");
 
-        let message =
-            LeaderMessage::Problems { node_id, problems: Vec::new(), epoch_claim: Some(claim) };
+        let message = LeaderMessage::Problems {
+            node_id,
+            problems: Vec::new(),
+            causes: Default::default(),
+            epoch_claim: Some(claim),
+        };
         // The agent's next attempt repeats a lost report.
         drop(self.link.send(message).await);
         reason

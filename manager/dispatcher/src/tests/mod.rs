@@ -1,5 +1,6 @@
 //! An agent's session, frame by frame, over a log without Raft.
 
+mod causes;
 mod copied_hosts;
 mod heartbeats;
 mod history;
@@ -243,7 +244,12 @@ async fn a_node_of_a_newer_epoch_is_recorded_and_stays_up() {
         .dispatcher
         .handle_leader_message(
             node(100),
-            LeaderMessage::Problems { node_id: node(1), problems: vec![], epoch_claim },
+            LeaderMessage::Problems {
+                node_id: node(1),
+                problems: vec![],
+                causes: Default::default(),
+                epoch_claim,
+            },
         )
         .await;
     let recorded = || {

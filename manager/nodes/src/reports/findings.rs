@@ -17,7 +17,6 @@ use swarm_state::{Node, State, Table};
 use swarm_store::Store;
 use swarm_types::{
     Finding, NodeDiagnosis, NodeId, NodeState, Severity, limits::truncate_status_text,
-    status_text::is_failed_path_to,
 };
 use tokio::time::Instant;
 
@@ -166,8 +165,10 @@ fn select_findings(
     let (ready, down): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.api.status.state == NodeState::Ready);
     let down_addrs: Vec<_> = down.iter().filter_map(|node| node.manager_addr.as_deref()).collect();
-    let is_repeated =
-        |finding: &Finding| down_addrs.iter().any(|addr| is_failed_path_to(finding, addr));
+    let is_repeated = |finding: &Finding| {
+        finding.check == Finding::MANAGER_PATH
+            && down_addrs.contains(&finding.manager_addr.as_str())
+    };
 
     let mut selected = Vec::new();
     for node in ready {
@@ -260,7 +261,10 @@ mod tests {
         ]
         .map(Arc::new);
         let mut findings = vec![Finding::warning("disk", "low", ""); 50];
-        findings.push(Finding::error(Finding::MANAGER_PATH, "n2:2377 does not respond", ""));
+        findings.push(Finding {
+            manager_addr: "n2:2377".to_owned(),
+            ..Finding::error(Finding::MANAGER_PATH, "no response", "")
+        });
         findings.push(Finding::error("engine", "stopped", "").on_node(Some(nodes[1].id()), "n2"));
         let selected = select_findings(&nodes, [(nodes[0].id(), diagnosis(findings))].into());
         assert_eq!(

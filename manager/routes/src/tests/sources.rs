@@ -151,9 +151,10 @@ fn problems_are_reported_only_while_the_proxy_is_on_and_never_with_a_key() {
 #[test]
 fn a_route_shows_the_refusal_that_a_node_reports() {
     let mut world = World::with_routes("shop.example.com:81,other.example.com:8");
-    let refusal = "a route of service shop leads to port 81, on which no task listens";
+    let refusal =
+        swarm_types::causes::PortRefusal { service: "shop".into(), port: 81, uses_tls: false };
     let mut node = swarm_state::Node::clone(world.state.nodes().next().unwrap());
-    node.api.status.message = format!("proxy: {refusal}");
+    node.causes.port_refusals.push(refusal);
     world.commit(vec![Change::update(Object::Node(node.into()))]);
     let shows_refusal = |host| {
         world.route(host).problems.iter().any(|problem| problem.message.contains("no task listens"))

@@ -20,15 +20,19 @@ use swarm_nodes::streams::{
 };
 use swarm_planner::backups::{
     BackupError, BackupStep, Coverage, CoveredData, ProgressWatch, QUEUE_NOTICE, RunningStep,
-    StepAction, StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps, find_long_waits,
-    find_spare_shares, list_unmeasured_sources, next_steps, plan_backups, record_step,
-    snapshots_to_delete, target_owner,
+    StepAction, StepError, StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps,
+    find_long_waits, find_spare_shares, list_unmeasured_sources, next_steps, plan_backups,
+    record_step, snapshots_to_delete, target_owner,
 };
-use swarm_state::{BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table};
+use swarm_state::{
+    BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table,
+    upgrade::causes::derive_backup_fault,
+};
 use swarm_store::{ProposeError, Store};
 use swarm_types::{
-    Actor, Timestamp, backups::status::BackupTargetOwner, schedule::format_duration,
-    status_text::is_freeze_overrun,
+    Actor, Timestamp,
+    backups::{BackupFault, status::BackupTargetOwner},
+    schedule::format_duration,
 };
 use tokio::{
     task::{AbortHandle, JoinSet},
@@ -41,7 +45,7 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs
 /// While there is work, a pass checks its bounds and its turns this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-type StepOutcome = Result<StepOutput, String>;
+type StepOutcome = Result<StepOutput, StepError>;
 
 pub(crate) struct Backups {
     runner: Arc<dyn BackupRunner>,
@@ -153,7 +157,7 @@ impl Backups {
                     );
                     // This closes the stream, upon which the node ends its part.
                     started.job.abort();
-                    started.outcome = Some(Err(error));
+                    started.outcome = Some(Err(error.into()));
                 }
             }
         }
@@ -239,7 +243,8 @@ impl Controller for Backups {
         };
 
         for ended in std::iter::successors(Some(first), |_| self.jobs.try_join_next_with_id()) {
-            let (id, outcome) = ended.unwrap_or_else(|error| (error.id(), Err(error.to_string())));
+            let (id, outcome) =
+                ended.unwrap_or_else(|error| (error.id(), Err(error.to_string().into())));
             if let Some(started) = self.started.iter_mut().find(|started| started.job.id() == id) {
                 // A step that has exceeded its bounds keeps that reason.
                 started.outcome.get_or_insert(outcome);
@@ -255,6 +260,14 @@ async fn commit(store: &Store, state: &State, changes: Vec<Change>) -> Result<()
 
     let guards = vec![Guard::Unchanged(Table::Backups, state.changed(Table::Backups))];
     store.propose(Batch { by: Actor::Planner, guards, changes }).await.map(drop)
+}
+
+fn to_step_error(text: String) -> StepError {
+    StepError { fault: derive_backup_fault(&text), text }
+}
+
+fn is_freeze_overrun(refusal: &str) -> bool {
+    derive_backup_fault(refusal) == Some(BackupFault::FreezeOverrun)
 }
 
 struct StepJob {
@@ -294,7 +307,7 @@ impl StepJob {
                         error = error.to_string(),
                         "a step of a backup has failed; see `swarm backup ls`"
                     );
-                    return Err(error.to_string());
+                    return Err(to_step_error(error.to_string()));
                 }
             }
         }
@@ -372,7 +385,8 @@ impl StepJob {
         }
 
         let snapshots = self.runner.save_data(&order).await?;
-        let failures = optional.into_iter().map(|index| (index, error.clone())).collect();
+        let failures =
+            optional.into_iter().map(|index| (index, to_step_error(error.clone()))).collect();
         Ok(StepOutput { failures, ..to_output(snapshots) })
     }
 

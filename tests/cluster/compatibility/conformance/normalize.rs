@@ -20,6 +20,8 @@ const ARBITRARY_FIELDS: &[&str] = &[
 ];
 /// Fields that only engines newer than the reference engine have.
 const NEWER_FIELDS: &[&str] = &["EnableIPv4"];
+/// Fields that we add to Docker's objects.
+const OWN_FIELDS: &[&str] = &["FailedTaskID"];
 
 impl Side {
     /// Normalizes a response body or a command's output.
@@ -68,6 +70,7 @@ impl Side {
                     fields
                         .into_iter()
                         .filter(|(name, _)| !NEWER_FIELDS.contains(&name.as_str()))
+                        .filter(|(name, _)| !OWN_FIELDS.contains(&name.as_str()))
                         .map(field)
                         .collect(),
                 )

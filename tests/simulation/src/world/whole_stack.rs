@@ -37,8 +37,8 @@ use swarm_planner::{
 use swarm_state::{State, Task};
 use swarm_types::{
     Availability, Payload, STACK_LABEL, TaskState,
+    causes::Filter,
     restart::RESTART_LABEL,
-    status_text::{Filter, is_rejected_by},
     volumes::{STICKY_LABEL, WRITERS_LABEL},
 };
 
@@ -148,7 +148,7 @@ fn is_database_locked_out(state: &State) -> bool {
     restarts_in_place
         && [DATABASE, RENAMED_DATABASE].into_iter().any(|name| {
             tasks_of(state, name).all(|task| task.node_id.is_none())
-                && tasks_of(state, name).any(|task| is_rejected_by(&task.status, Filter::NeverWith))
+                && tasks_of(state, name).any(|task| task.status.is_rejected_by(Filter::NeverWith))
         })
 }
 

@@ -193,17 +193,13 @@ impl ImagePuller {
             }
             Ok(false) => failure,
             Err(error) if error.is_temporary() => {
-                let what = format!(
-                    "{}; waiting for a manager to search the other nodes",
-                    failure.describe(&format!("No such image: {image}"))
-                );
-                return Err(ExecutorError::Transient { what, source: Some(Box::new(error)) });
+                return Err(failure.await_search(&image, error));
             }
             Err(
                 error @ (ImageError::Fetch { .. }
                 | ImageError::OnlyOnWorker { .. }
                 | ImageError::OtherArchitecture { .. }),
-            ) => failure.with_cause(chain(&error)),
+            ) => failure.with_fetch_error(&error),
             Err(error) => failure.with_note(&chain(&error)),
         };
 

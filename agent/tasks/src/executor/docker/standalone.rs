@@ -12,7 +12,7 @@ use swarm_engine::{
     },
 };
 use swarm_network::StandaloneContainers;
-use swarm_types::{error_chain::chain, status_text::is_network_unavailable};
+use swarm_types::{error_chain::chain, standalone::NETWORK_UNAVAILABLE};
 
 /// dockerd's error for an adopted container while Docker's network is absent: during a boot, and
 /// while the host leaves Docker's swarm.
@@ -112,7 +112,7 @@ impl DockerExecutor {
                     .filter_map(|mount| mount.source.as_deref())
                     .any(|source| error.contains(source));
                 let lacked_network =
-                    is_network_unavailable(error) || error.contains(NETWORK_MODE_MISSING);
+                    error.contains(NETWORK_UNAVAILABLE) || error.contains(NETWORK_MODE_MISSING);
                 let lacked_driver = self.driver.is_unreachable_in(error);
 
                 (lacked_socket || lacked_network || lacked_driver).then_some(Fault::FailedStart)
@@ -136,7 +136,6 @@ impl DockerExecutor {
 mod tests {
     use super::*;
     use serde_json::json;
-    use swarm_types::status_text::NETWORK_UNAVAILABLE;
 
     #[test]
     fn only_containers_that_the_agent_broke_are_restarted() {

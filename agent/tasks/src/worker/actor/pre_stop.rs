@@ -26,7 +26,7 @@ impl HookProgress {
         if let Self::Failed(text) = self
             && transition.state == TaskState::Shutdown
         {
-            transition.err.clone_from(text);
+            transition.error = Some(crate::executor::TaskError::other(text.clone()));
         }
     }
 }

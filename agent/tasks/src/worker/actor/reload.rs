@@ -4,10 +4,9 @@
 //! and needs no record. A failed reload never ends the task: its status shows the error.
 
 use super::{Actor, LoopState, StepError, now};
+use crate::executor::TaskError;
 use crate::worker::{record::Transition, step::Observation};
-use swarm_types::{
-    Extensions, SpecId, TaskState, limits::truncate_status_text, status_text::RELOAD_FAILED,
-};
+use swarm_types::{CauseKind, Extensions, SpecId, TaskState, limits::truncate_status_text};
 
 impl Actor {
     /// A task that is still starting may lack its signal handler, so its reload waits.
@@ -24,10 +23,12 @@ impl Actor {
         let files = match self.container_config().and_then(|config| self.files(&config)) {
             Ok(files) => files,
             // The data has not arrived.
-            Err(StepError::Temporary { .. }) => return self.wait_for_change(false).await,
-            Err(StepError::Final { text, .. }) => {
+            Err(StepError::Temporary { .. } | StepError::Delayed(_)) => {
+                return self.wait_for_change(false).await;
+            }
+            Err(StepError::Final { error, .. }) => {
                 progress.reloaded = self.template_id();
-                return self.report_reload(Some(text)).await;
+                return self.report_reload(Some(error.text)).await;
             }
         };
 
@@ -76,11 +77,14 @@ impl Actor {
     }
 
     async fn report_reload(&mut self, error: Option<String>) {
-        let mut err = error.map(|error| format!("{}{error}", RELOAD_FAILED)).unwrap_or_default();
-        truncate_status_text(&mut err);
+        let error = error.map(|error| {
+            let mut text = format!("reload failed: {error}");
+            truncate_status_text(&mut text);
+            TaskError { kind: CauseKind::ReloadFailed, text }
+        });
 
-        if err != self.record.status.err {
-            let transition = Transition { state: TaskState::Running, message: None, err };
+        if error.as_ref().map_or("", |error| &error.text) != self.record.status.err {
+            let transition = Transition { state: TaskState::Running, message: None, error };
             self.record.apply(transition, self.observed.container(), now());
             self.report_record().await;
         }

@@ -2,7 +2,7 @@
 
 use super::{Actor, LoopState, StepError, now};
 use crate::{
-    executor::{ExecutorError, ExitStatus, Phase, StopOrigin},
+    executor::{ExitStatus, Phase, StopOrigin},
     worker::{
         restart::{RestartInput, RestartStep},
         step::Observation,
@@ -170,12 +170,12 @@ impl Actor {
 }
 
 fn tolerate_refusal(error: StepError, outage: &mut Outage) -> StepError {
-    let StepError::Final { text, .. } = &error else { return error };
+    let StepError::Final { error: refusal, .. } = &error else { return error };
 
     let first_refused_at = outage.first_refused_at.get_or_insert_with(Instant::now);
     if first_refused_at.elapsed() >= REFUSAL_TIME_MAX {
         return error;
     }
 
-    StepError::classify(ExecutorError::Transient { what: text.clone(), source: None })
+    StepError::Delayed(refusal.clone())
 }

@@ -72,16 +72,18 @@ fn moves(state: TaskState, message: &'static str) -> Action {
     Action::Transition(Transition::to(state, message))
 }
 
-fn fails_after_start(err: &str) -> Action {
-    Action::Transition(Transition {
-        state: TaskState::Failed,
-        message: Some("started"),
-        err: err.into(),
-    })
+fn fails_after_start(kind: CauseKind, text: &str) -> Action {
+    let error = Some(TaskError { kind, text: text.into() });
+    Action::Transition(Transition { state: TaskState::Failed, message: Some("started"), error })
 }
 
-fn fails(err: &str) -> Action {
-    Action::Transition(Transition { state: TaskState::Failed, message: None, err: err.into() })
+fn fails(kind: CauseKind, text: &str) -> Action {
+    let error = Some(TaskError { kind, text: text.into() });
+    Action::Transition(Transition { state: TaskState::Failed, message: None, error })
+}
+
+fn exit_kind(code: i64, detail: &str) -> CauseKind {
+    CauseKind::Exit { code, detail: detail.into() }
 }
 
 #[test]
@@ -165,7 +167,10 @@ fn a_stale_socket_fails_the_task_once_a_manager_can_replace_it() {
     record.mark_unhealthy(stale.container());
     assert_eq!(step(&record, &input(TaskGoal::Running, &stale)), Action::Stop);
     let text = "the agent restarted and replaced the socket that the container mounts";
-    assert_eq!(step(&record, &input(TaskGoal::Running, &ended(0))), fails_after_start(text));
+    assert_eq!(
+        step(&record, &input(TaskGoal::Running, &ended(0))),
+        fails_after_start(CauseKind::Other, text)
+    );
 }
 
 #[test]
@@ -189,12 +194,15 @@ fn an_unhealthy_container_is_stopped_and_its_task_fails() {
             assert_eq!(step(&record, &input(TaskGoal::Running, &running(health))), Action::Stop);
         }
         let text = "task: non-zero exit (137): dockerexec: unhealthy container";
-        assert_eq!(step(&record, &input(TaskGoal::Running, &ended(137))), fails_after_start(text));
+        assert_eq!(
+            step(&record, &input(TaskGoal::Running, &ended(137))),
+            fails_after_start(CauseKind::Unhealthy, text)
+        );
         // Docker reports this task as complete, so the restart condition `on-failure` does not
         // replace it.
         assert_eq!(
             step(&record, &input(TaskGoal::Running, &ended(0))),
-            fails_after_start("dockerexec: unhealthy container")
+            fails_after_start(CauseKind::Unhealthy, "dockerexec: unhealthy container")
         );
     }
 }
@@ -204,23 +212,29 @@ fn a_container_that_ended_or_vanished_fails_its_task() {
     for state in [TaskState::Starting, TaskState::Running] {
         assert_eq!(
             next(state, TaskGoal::Running, &ended(3)),
-            fails_after_start("task: non-zero exit (3)")
+            fails_after_start(exit_kind(3, ""), "task: non-zero exit (3)")
         );
         assert_eq!(
             next(state, TaskGoal::Running, &Observation::Missing),
-            fails("No such container: web.1.id")
+            fails(CauseKind::Other, "No such container: web.1.id")
         );
         let reported_exit_code = StepInput {
             reported_exit_code: Some(137),
             ..input(TaskGoal::Running, &Observation::Missing)
         };
-        assert_eq!(step(&record(state), &reported_exit_code), fails("task: non-zero exit (137)"));
+        assert_eq!(
+            step(&record(state), &reported_exit_code),
+            fails(exit_kind(137, ""), "task: non-zero exit (137)")
+        );
         let end =
             ExitStatus { exit_code: 128, error: "no space left".into(), ..ExitStatus::default() };
         let observed = present(Phase::Exited(end));
         assert_eq!(
             next(state, TaskGoal::Running, &observed),
-            fails_after_start("task: non-zero exit (128): no space left")
+            fails_after_start(
+                exit_kind(128, "no space left"),
+                "task: non-zero exit (128): no space left"
+            )
         );
     }
 }
@@ -228,14 +242,14 @@ fn a_container_that_ended_or_vanished_fails_its_task() {
 #[test]
 fn the_exit_code_0_completes_a_task_only_if_nothing_interrupted_it() {
     let finished = || moves(TaskState::Complete, "finished");
-    let by_engine = || fails_after_start("the engine stopped the container");
+    let by_engine = || fails_after_start(CauseKind::Other, "the engine stopped the container");
     for (stopped_by, of_service, of_job) in [
         (None, finished(), finished()),
         (Some(StopOrigin::Engine), by_engine(), by_engine()),
         (
             Some(StopOrigin::Client),
             finished(),
-            fails_after_start("another client stopped the container"),
+            fails_after_start(CauseKind::Other, "another client stopped the container"),
         ),
     ] {
         let observed = present(Phase::Exited(ExitStatus { stopped_by, ..ExitStatus::default() }));
@@ -312,13 +326,13 @@ fn an_agent_without_records_adopts_what_it_finds() {
     // A task that has run is never started again.
     assert_eq!(
         next(TaskState::Running, TaskGoal::Running, &present(Phase::Created)),
-        fails("No such container: web.1.id")
+        fails(CauseKind::Other, "No such container: web.1.id")
     );
 }
 
 #[test]
 fn refusals_reject_before_the_start_and_fail_after() {
-    let text = || "No such image: x:latest".to_owned();
+    let text = || TaskError::of_refusal("No such image: x:latest".to_owned());
     assert_eq!(
         after_fatal_error(&record(TaskState::Preparing), None, text()).state,
         TaskState::Rejected

@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 use swarm_protocol::volumes::VolumeError;
-use swarm_types::{access::PauseScope, status_text::FREEZE_OVERRUN};
+use swarm_types::{access::PauseScope, backups::FREEZE_OVERRUN};
 
 /// A longer first pass is repeated, because many files have changed meanwhile.
 const SHORT_PASS: Duration = Duration::from_secs(10);

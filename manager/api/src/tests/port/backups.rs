@@ -5,7 +5,7 @@ use crate::backups::settings::plan_enable;
 use swarm_access::{Principal, View};
 use swarm_monitoring::survey_for_alerts;
 use swarm_state::{BackupAttempt, BackupFailure, BackupSnapshot, BackupSource, BackupSubject};
-use swarm_types::status_text::RESTORE_FAILURE;
+use swarm_types::backups::RESTORE_FAILURE;
 
 const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-hunter2";
 
@@ -65,7 +65,12 @@ async fn edit_source(world: &World, edit: impl FnOnce(&mut BackupSource)) {
 fn failed(error: &str) -> Option<BackupAttempt> {
     Some(BackupAttempt {
         ended_at: crate::now(),
-        failure: Some(BackupFailure { since: crate::now(), count: 1, error: error.to_owned() }),
+        failure: Some(BackupFailure {
+            since: crate::now(),
+            count: 1,
+            error: error.to_owned(),
+            lacked_space: false,
+        }),
     })
 }
 

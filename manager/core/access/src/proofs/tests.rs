@@ -534,7 +534,7 @@ fn the_leader_does_not_repeat_the_refused_backup_of_a_stack_with_its_own_rights(
             cluster.commit(backups::record_step(
                 &cluster.state,
                 &step,
-                &Err::<StepOutput, _>("refused".into()),
+                &Err::<StepOutput, _>("refused".to_owned().into()),
                 NOW,
             ));
         }

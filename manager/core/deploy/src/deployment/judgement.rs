@@ -9,10 +9,7 @@ use super::{
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_planner::{orchestrator::plan_job_cancellation, predicates::last_end};
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
-use swarm_types::{
-    FailureAction, RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase,
-    status_text::has_failed_update,
-};
+use swarm_types::{FailureAction, RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long
 /// after the last other service has started.
@@ -194,7 +191,7 @@ impl Judge<'_> {
         step.failed_task = failed
             .max_by_key(|task| {
                 let is_cause =
-                    service.update.iter().any(|update| has_failed_update(task.id, update));
+                    service.update.iter().any(|update| update.failed_task == Some(task.id));
                 (is_cause, task.updated_at)
             })
             .map(|task| task.id);

@@ -203,7 +203,10 @@ fn a_reload_is_monitored() {
     let mut world = reloading.clone();
     world.is_cured = false;
     assert_eq!(world.finish(), "failed service web: exit 1");
-    reloading.report("web", TaskState::Running, "reload failed: no such secret");
+    reloading.report_with("web", |mut status| {
+        status.set_error(swarm_types::CauseKind::ReloadFailed, "reload failed: no such secret");
+        status
+    });
     assert_eq!(reloading.finish(), "failed service web: reload failed: no such secret");
 }
 

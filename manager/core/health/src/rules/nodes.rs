@@ -10,7 +10,7 @@ use swarm_planner::volume_moves::plan_node_restore;
 use swarm_state::{Node, State};
 use swarm_template::human;
 use swarm_types::{
-    Availability, Finding, NodeState, Role, Severity, Timestamp, status_text::without_proxy_prefix,
+    Availability, Finding, NodeState, Role, Severity, Timestamp, causes::PROXY_PREFIX,
 };
 
 /// An agent needs less time for a join, a restart or a change of its manager.
@@ -66,7 +66,7 @@ pub(super) fn check_nodes(
         problem
             .message
             .as_ref()
-            .is_none_or(|message| !repeated.contains(without_proxy_prefix(message)))
+            .is_none_or(|message| !repeated.contains(message.trim_start_matches(PROXY_PREFIX)))
     });
 
     problems.sort_by(|a, b| rank(a).cmp(&rank(b)));

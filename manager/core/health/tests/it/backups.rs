@@ -45,7 +45,12 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
 }
 
 fn failed_attempt() -> BackupAttempt {
-    let failure = BackupFailure { since: START, count: 1, error: "s3://bucket is gone".into() };
+    let failure = BackupFailure {
+        since: START,
+        count: 1,
+        error: "s3://bucket is gone".into(),
+        lacked_space: false,
+    };
     BackupAttempt { ended_at: START, failure: Some(failure) }
 }
 

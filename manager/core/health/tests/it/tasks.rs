@@ -3,7 +3,9 @@
 use crate::world::{DAY, START, World, at};
 use swarm_health::{CleanExit, Health, Reason, Tally};
 use swarm_state::{Object, Service, Task};
-use swarm_types::{RestartCondition, TaskState, UpdateState, UpdateStatus};
+use swarm_types::{
+    CauseKind, RestartCondition, TaskState, UpdateState, UpdateStatus, causes::Filter,
+};
 
 const OUTAGE: &str = "Error tasks: shop_web runs 0 of 1 task";
 
@@ -63,7 +65,8 @@ fn a_task_without_a_node_is_an_error_at_once_except_in_an_update() {
             if by_update {
                 task.join_update();
             }
-            task.status.err = "no suitable node (insufficient resources on 2 nodes)".into();
+            let kind = CauseKind::NoNode { filters: vec![Filter::Resource] };
+            task.status.set_error(kind, "no suitable node (insufficient resources on 2 nodes)");
         });
 
         assert_eq!(world.report(10), first_report);
@@ -148,16 +151,19 @@ fn a_periodic_program_is_not_told_to_keep_running() {
 
 #[test]
 fn the_cause_explains_the_error_of_the_engine() {
-    for (error, oom_killed, cause) in [
-        ("task: non-zero exit (127)", false, "a command was not found"),
-        ("task: non-zero exit (137)", false, "it was killed (SIGKILL)"),
-        ("task: non-zero exit (137)", true, "killed it for lack of memory"),
-        ("dockerexec: unhealthy container", false, "failed its health check"),
-        ("No such image: nginx", false, "The image is not available"),
-        ("exec: \"run\": not found", false, "The command could not start"),
+    let exit = |code| CauseKind::Exit { code, detail: String::new() };
+
+    for (kind, oom_killed, cause) in [
+        (exit(127), false, "a command was not found"),
+        (exit(137), false, "it was killed (SIGKILL)"),
+        (exit(137), true, "killed it for lack of memory"),
+        (CauseKind::Unhealthy, false, "failed its health check"),
+        (CauseKind::MissingImage { detail: "nginx".into() }, false, "is not available: nginx"),
+        (CauseKind::Command { detail: "not found".into() }, false, "could not start: not found"),
+        (CauseKind::Other, false, "Any words"),
     ] {
         let (world, _) = world_with_task(TaskState::Failed, |task| {
-            task.status.err = error.into();
+            task.status.set_error(kind, "any words");
             task.status.cause.get_or_insert_default().oom_killed = oom_killed;
         });
 
@@ -168,7 +174,8 @@ fn the_cause_explains_the_error_of_the_engine() {
 #[test]
 fn a_viewer_reads_neither_a_quoted_value_nor_the_output_of_a_health_check() {
     let (world, _) = world_with_task(TaskState::Failed, |task| {
-        task.status.err = "expanding env A=hidden".into();
+        let kind = CauseKind::Command { detail: "A=hidden".into() };
+        task.status.set_error(kind, "expanding env A=hidden");
         task.status.cause.get_or_insert_default().health_output = "hidden".into();
     });
 

@@ -63,7 +63,7 @@ pub use ownership::{
 };
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};
-pub use results::{StepOutput, forget_missing_snapshots, record_step};
+pub use results::{StepError, StepOutput, forget_missing_snapshots, record_step};
 pub use retention::snapshots_to_delete;
 pub use runs::{BackupPlan, plan_backups};
 pub use schedule::{next_backup_at, next_run_at, overdue_since};

@@ -19,7 +19,20 @@ use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
     Change, Cluster, Object, Requester, SavedImage, SnapshotLoss, State,
 };
-use swarm_types::{Timestamp, limits::printable, status_text::is_freeze_overrun};
+use swarm_types::{Timestamp, backups::BackupFault, limits::printable};
+
+/// Why a step, or its backup of one source, has failed.
+#[derive(Debug, Clone)]
+pub struct StepError {
+    pub text: String,
+    pub fault: Option<BackupFault>,
+}
+
+impl From<String> for StepError {
+    fn from(text: String) -> Self {
+        Self { text, fault: None }
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub struct StepOutput {
@@ -28,7 +41,7 @@ pub struct StepOutput {
     pub snapshots: Vec<BackupSnapshot>,
     /// The errors of the sources that a backup has left out, by their position in the step.
     /// `snapshots` skips them.
-    pub failures: BTreeMap<usize, String>,
+    pub failures: BTreeMap<usize, StepError>,
     /// The contents of a snapshot of the images.
     pub images: Vec<SavedImage>,
     /// The records in a snapshot of the state.
@@ -44,7 +57,7 @@ pub struct StepOutput {
 pub fn record_step(
     state: &State,
     step: &BackupStep,
-    outcome: &Result<StepOutput, String>,
+    outcome: &Result<StepOutput, StepError>,
     now: Timestamp,
 ) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
@@ -65,6 +78,8 @@ pub fn record_step(
             Ok(output) => output.failures.get(&index).map_or(Ok(output), Err),
             Err(error) => Err(error),
         };
+        let lacked_space =
+            outcome.is_err_and(|error| error.fault == Some(BackupFault::LackOfSpace));
         let outcome = outcome.map_err(|error| explain_failure(step, error));
 
         let result = match &step.action {
@@ -93,7 +108,7 @@ pub fn record_step(
 
                 source.skips_retry = !runs.is_empty()
                     && runs.iter().all(|run| matches!(run.requester, Requester::Limited { .. }));
-                record_attempt(&mut source.last_backup, result, now)
+                record_backup_attempt(source, result, lacked_space, now)
             }
         };
 
@@ -139,22 +154,23 @@ pub fn forget_missing_snapshots(
 
     if let Some(missing) = needed.filter(|snapshot| !listed.contains(&snapshot.id)) {
         let error = format!("the snapshot of {} is missing in the target", missing.time);
-        let failure = Some(BackupFailure { since: now, count: 1, error });
+        let failure = Some(BackupFailure { since: now, count: 1, error, lacked_space: false });
         updated.last_verification = Some(BackupAttempt { ended_at: now, failure });
     }
     Change::update(Object::BackupSource(Arc::new(updated)))
 }
 
 /// The node advises a longer freeze, which no label gives to a primary.
-fn explain_failure(step: &BackupStep, error: &str) -> String {
+fn explain_failure(step: &BackupStep, error: &StepError) -> String {
     let reads_primary = step.members().any(|member| member.standing == CopyStanding::Primary);
-    if reads_primary && step.has_brief_freeze() && is_freeze_overrun(error) {
+    let is_overrun = error.fault == Some(BackupFault::FreezeOverrun);
+    if reads_primary && step.has_brief_freeze() && is_overrun {
         return "no replica is current, and a longer pause of the primary could start an election; \
                 repair a replica, or name a dump command"
             .to_owned();
     }
 
-    printable(error)
+    printable(&error.text)
 }
 
 fn data_of(step: &BackupStep, index: usize) -> Option<&CoveredData> {
@@ -316,6 +332,19 @@ fn mark_missing(source: &mut BackupSource, listed: &[BackupSnapshot]) -> Result<
     }
 }
 
+fn record_backup_attempt(
+    source: &mut BackupSource,
+    result: Result<(), String>,
+    lacked_space: bool,
+    now: Timestamp,
+) -> Result<(), String> {
+    let result = record_attempt(&mut source.last_backup, result, now);
+    if let Some(BackupAttempt { failure: Some(failure), .. }) = &mut source.last_backup {
+        failure.lacked_space = lacked_space;
+    }
+    result
+}
+
 fn record_attempt(
     last: &mut Option<BackupAttempt>,
     result: Result<(), String>,
@@ -330,6 +359,7 @@ fn record_attempt(
         since,
         count: count.saturating_add(1),
         error,
+        lacked_space: false,
     });
     *last = Some(BackupAttempt { ended_at: now, failure });
     result

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 use swarm_state::{BackupSource, State};
-use swarm_types::{BackupSourceId, NodeId, ServiceId, Timestamp, status_text::is_lack_of_space};
+use swarm_types::{BackupSourceId, NodeId, ServiceId, Timestamp};
 
 /// Most steps end within this time, so they still run one after the other.
 pub(super) const TURN: Duration = Duration::from_secs(30);
@@ -256,5 +256,5 @@ fn stack_of_step(step: &BackupStep) -> &str {
 
 fn has_lacked_space(source: &BackupSource) -> bool {
     let failure = source.last_backup.as_ref().and_then(|attempt| attempt.failure.as_ref());
-    failure.is_some_and(|failure| is_lack_of_space(&failure.error))
+    failure.is_some_and(|failure| failure.lacked_space)
 }

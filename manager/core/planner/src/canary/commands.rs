@@ -8,9 +8,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_state::{Canary, Change, Object, Service, State, StoredSpec, Task};
-use swarm_types::{
-    Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy, status_text::ROLLED_BACK,
-};
+use swarm_types::{TaskId, Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};
 
 /// Completes `updated`, which is `old` with a new spec. A restart, a new placement and a service
 /// without replicas start no canary.
@@ -87,7 +85,12 @@ pub(super) fn promoted(service: &Service, now: Timestamp) -> Service {
 }
 
 /// Restores the stable spec. Like the rollback of a failed update, it leaves no previous spec.
-pub(crate) fn roll_back_canary(service: &mut Service, reason: &str, now: Timestamp) {
+pub(crate) fn roll_back_canary(
+    service: &mut Service,
+    reason: &str,
+    failed_task: Option<TaskId>,
+    now: Timestamp,
+) {
     if service.canary.take().is_none() {
         return;
     }
@@ -97,15 +100,17 @@ pub(crate) fn roll_back_canary(service: &mut Service, reason: &str, now: Timesta
     service.current = stable;
     service.spec_version = Version::default();
     service.updated_at = now;
-    service.update =
-        Some(new_status(UpdateState::RollbackStarted, &format!("{ROLLED_BACK} {reason}"), now));
+
+    let message = format!("canary rolled back {reason}");
+    let status = new_status(UpdateState::RollbackStarted, &message, now);
+    service.update = Some(UpdateStatus { failed_task, is_canary_rollback: true, ..status });
 }
 
 fn new_status(state: UpdateState, message: &str, started_at: Timestamp) -> UpdateStatus {
     UpdateStatus {
         state,
         started_at: Some(started_at),
-        completed_at: None,
         message: message.to_owned(),
+        ..UpdateStatus::default()
     }
 }

@@ -81,7 +81,7 @@ impl CanaryJudge {
                 CanaryDecision::Promote => promoted(service, now),
                 CanaryDecision::RollBack(reason) => {
                     let mut service = Service::clone(service);
-                    roll_back_canary(&mut service, &format!("because {reason}"), now);
+                    roll_back_canary(&mut service, &format!("because {reason}"), None, now);
                     record_revision(state, &mut service, "", now);
                     service
                 }

@@ -17,10 +17,7 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Node, Service, State, Task};
-use swarm_types::{
-    NodeId, RestartCondition, ServiceId, TaskId, TaskState, hooks::read_stop_hooks,
-    status_text::has_left_swarm,
-};
+use swarm_types::{NodeId, RestartCondition, ServiceId, TaskId, TaskState, hooks::read_stop_hooks};
 
 #[derive(Debug, Default)]
 pub(crate) struct RebootExemptions {
@@ -77,7 +74,7 @@ fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -
 
     // A backup may date from the middle of a reboot, which then never ends.
     let is_lost = is_node_gone(state, node.id()) && is_of_former_site(state, task, node);
-    if is_lost || has_left_swarm(&node.api) {
+    if is_lost || node.causes.has_left {
         return false;
     }
 

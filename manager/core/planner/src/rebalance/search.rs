@@ -19,9 +19,7 @@ use std::{
     sync::Arc,
 };
 use swarm_state::{RebalanceMove, Service, State, Task};
-use swarm_types::{
-    NodeId, TaskId, placement::SkippedService, sidecar::is_sidecar, status_text::Filter,
-};
+use swarm_types::{NodeId, TaskId, causes::Filter, placement::SkippedService, sidecar::is_sidecar};
 
 /// The moves fit into one batch.
 const STEPS_MAX: usize = CHANGES_PER_PASS_MAX;

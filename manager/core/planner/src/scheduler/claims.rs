@@ -15,10 +15,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use swarm_state::{State, Task};
-use swarm_types::{
-    NodeId, ServiceId,
-    status_text::{Filter, is_rejected_by},
-};
+use swarm_types::{NodeId, ServiceId, causes::Filter};
 
 /// Returns whether the claims have changed.
 pub(crate) fn claim_nodes(
@@ -46,9 +43,7 @@ fn claim_of(
     loads.affinities.rules(service)?;
 
     let is_kept_out = |task: &Task| {
-        is_unplaced(task)
-            && task.node_id.is_none()
-            && is_rejected_by(&task.status, Filter::NeverWith)
+        is_unplaced(task) && task.node_id.is_none() && task.status.is_rejected_by(Filter::NeverWith)
     };
     let task = state.tasks_of_service(service).find(|task| is_kept_out(task))?;
 

@@ -113,7 +113,7 @@ fn place_successor(
     let (node, generic) =
         match choose_node(&records, binding, None, &request, loads, &BTreeSet::new()) {
             Ok(choice) => choice,
-            Err(reason) => return Some(DrainOutcome::Waits(reason)),
+            Err(reason) => return Some(DrainOutcome::Waits(reason.text)),
         };
 
     successor.node_id = Some(node);

@@ -1,6 +1,6 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
-use super::{affinity, sidecars::SidecarTemplates};
+use super::{affinity, sidecars::SidecarTemplates, wait_reason::WaitReason};
 use crate::{
     accounting::{
         devices::{DeviceShortage, claim_devices},
@@ -13,9 +13,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 use swarm_state::{Node, State};
 use swarm_types::{
     GenericResource, NetworkId, NodeId, Platform, ServiceId,
+    causes::{FILTERS, Filter, NO_NODE},
     host_access::HostSettings,
     sidecar::is_sidecar,
-    status_text::{FILTERS, Filter, NO_NODE},
 };
 
 /// The requirements of a group of identical tasks.
@@ -231,18 +231,23 @@ impl FilterFailures {
 
     /// Returns the error for a task's status, with the most frequent reason first.
     pub(crate) fn explain(&self) -> String {
-        self.explain_with("", "")
+        self.explain_with("", "").text
     }
 
     /// Like [`Self::explain`], and names the other services that are in the way of this one.
     pub(crate) fn explain_for(&self, service: ServiceId, loads: &Loads) -> String {
+        self.wait_reason(service, loads).text
+    }
+
+    /// Like [`Self::explain_for`], with the filters for the cause of a task.
+    pub(crate) fn wait_reason(&self, service: ServiceId, loads: &Loads) -> WaitReason {
         self.explain_with(
             &affinity::partner_names(service, loads),
             &affinity::rival_names(service, loads),
         )
     }
 
-    fn explain_with(&self, partners: &str, rivals: &str) -> String {
+    fn explain_with(&self, partners: &str, rivals: &str) -> WaitReason {
         let mut reasons: Vec<(u32, Filter)> = FILTERS
             .into_iter()
             .map(|f| (self.0[f as usize], f))
@@ -250,21 +255,21 @@ impl FilterFailures {
             .collect();
         reasons.sort_by_key(|(nodes, filter)| (std::cmp::Reverse(*nodes), *filter));
         if reasons.is_empty() {
-            return NO_NODE.to_owned();
+            return WaitReason::no_node(Vec::new(), NO_NODE.to_owned());
         }
 
+        let filters = reasons.iter().map(|(_, filter)| *filter).collect();
         let texts: Vec<String> = reasons
             .into_iter()
             .map(|(nodes, filter)| filter.explain(nodes, partners, rivals))
             .collect();
-        format!("{NO_NODE} ({})", texts.join("; "))
+        WaitReason::no_node(filters, format!("{NO_NODE} ({})", texts.join("; ")))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use swarm_types::status_text::TaskError;
 
     #[test]
     fn reasons_use_dockers_texts_and_are_sorted_by_frequency() {
@@ -285,16 +290,16 @@ mod tests {
     }
 
     #[test]
-    fn the_most_frequent_filter_is_found_in_its_explanation() {
-        for filter in FILTERS {
-            let mut failures = FilterFailures([1; FILTERS.len()]);
+    fn the_cause_has_the_most_frequent_filter_first() {
+        let mut failures = FilterFailures::default();
+        for filter in [Filter::Ready, Filter::HostPort, Filter::HostPort] {
             failures.record(filter);
-            assert_eq!(TaskError::parse_pending(&failures.explain()), TaskError::NoNode(filter));
         }
-        assert_eq!(
-            TaskError::parse_pending(&FilterFailures::default().explain()),
-            TaskError::NoNode(Filter::Ready)
-        );
+
+        let kind = failures.explain_with("", "").kind;
+
+        let filters = vec![Filter::HostPort, Filter::Ready];
+        assert_eq!(kind, swarm_types::CauseKind::NoNode { filters });
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod spread;
 pub(crate) mod standalone;
 pub(crate) mod swaps;
 pub(crate) mod volumes;
+pub(crate) mod wait_reason;
 
 pub use drain_preview::{DrainOutcome, preview_drain, preview_reboot};
 pub use filters::runs_on;
@@ -49,8 +50,9 @@ use std::{
 };
 use swarm_state::Task;
 use swarm_types::{
-    NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, status_text::Filter,
+    NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, causes::Filter,
 };
+use wait_reason::WaitReason;
 
 const WAITING: &str = "pending task scheduling";
 const ASSIGNED: &str = "scheduler assigned task to node";
@@ -163,6 +165,7 @@ fn with_addresses(
     let mut reasons = BTreeMap::new();
     for (key, task) in tasks {
         if let Some(reason) = pass.held_successors.get(&task.id).cloned() {
+            let reason = WaitReason::no_node(Vec::new(), reason);
             keep_pending(pass, service, key, &task, &reason, &mut reasons);
             continue;
         }
@@ -180,7 +183,9 @@ fn with_addresses(
                     ready.push((key, Arc::clone(edited)));
                 }
             }
-            Err(reason) => keep_pending(pass, service, key, &task, &reason, &mut reasons),
+            Err(error) => {
+                keep_pending(pass, service, key, &task, &WaitReason::network(error), &mut reasons);
+            }
         }
     }
 
@@ -237,7 +242,7 @@ fn place_tasks(
             Err(filter) => {
                 let mut filter_failures = FilterFailures::default();
                 filter_failures.record(filter);
-                let reason = filter_failures.explain_for(service, pass.loads);
+                let reason = filter_failures.wait_reason(service, pass.loads);
                 keep_pending(pass, service, key, &task, &reason, &mut reasons);
             }
         }
@@ -254,7 +259,7 @@ fn place_tasks(
             assign_best_nodes(pass, &narrowed, &mut free);
         }
 
-        let reason = assign_best_nodes(pass, &request, &mut free).explain_for(service, pass.loads);
+        let reason = assign_best_nodes(pass, &request, &mut free).wait_reason(service, pass.loads);
         if !free.is_empty()
             && let Some(last_resort) = request.last_resort(pass.state)
         {
@@ -286,7 +291,7 @@ fn assign_down_slots(
     let service = last_resort.service;
     let (mut down, others) = tasks.into_iter().partition(|(_, task)| is_slot_down(pass, task));
 
-    let reason = assign_best_nodes(pass, last_resort, &mut down).explain_for(service, pass.loads);
+    let reason = assign_best_nodes(pass, last_resort, &mut down).wait_reason(service, pass.loads);
     for (key, task) in down {
         keep_pending(pass, service, key, &task, &reason, reasons);
     }
@@ -465,11 +470,13 @@ fn keep_pending(
     service: ServiceId,
     key: SlotKey,
     task: &Task,
-    reason: &str,
+    reason: &WaitReason,
     reasons: &mut BTreeMap<String, usize>,
 ) {
-    *reasons.entry(reason.to_owned()).or_default() += 1;
-    if task.status.err == reason && task.status.state == TaskState::Pending {
+    *reasons.entry(reason.text.clone()).or_default() += 1;
+    let is_recorded =
+        task.status.err == reason.text && task.status.cause_kind() == Some(&reason.kind);
+    if is_recorded && task.status.state == TaskState::Pending {
         return;
     }
 
@@ -488,7 +495,7 @@ fn keep_pending(
         task.status.state = TaskState::Pending;
         task.status.timestamp = now;
         WAITING.clone_into(&mut task.status.message);
-        reason.clone_into(&mut task.status.err);
+        task.status.set_error(reason.kind.clone(), &reason.text);
     });
 }
 

@@ -33,8 +33,7 @@ use std::{
 };
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    NodeId, ServiceId, TaskId, TaskState, claims::DataClaim, sidecar::is_sidecar,
-    status_text::Filter,
+    NodeId, ServiceId, TaskId, TaskState, causes::Filter, claims::DataClaim, sidecar::is_sidecar,
 };
 
 /// Bounds the time of a preview. Further tasks count as fitting.
@@ -251,6 +250,7 @@ impl PlacementPreview<'_> {
                     {
                         unplaceable.insert(service.id, obstacle);
                     }
+                    let reason = reason.text;
                     failure
                         .get_or_insert(PlacementFailure { service: service.id, tasks: 0, reason })
                         .tasks += 1

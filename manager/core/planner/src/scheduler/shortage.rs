@@ -10,10 +10,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::Task;
-use swarm_types::{
-    GenericResource, Resources, ServiceId, TaskCause,
-    status_text::{Filter, is_rejected_by},
-};
+use swarm_types::{GenericResource, Resources, ServiceId, causes::Filter};
 
 /// A shortage may change with every other task. It causes a write of its own at most this often.
 const SHORTAGE_PERIOD: Duration = Duration::from_secs(30);
@@ -27,7 +24,7 @@ pub(super) fn record_shortages(
     let mut shortages = BTreeMap::new();
     for (key, task) in pass.unplaced(service) {
         let mut shortage = Resources::default();
-        if is_rejected_by(&task.status, Filter::Resource) {
+        if task.status.is_rejected_by(Filter::Resource) {
             let binding = pass.volumes.binding(&task, pass.templates);
             let group = (task.spec, task.node_id, binding.home());
             shortage.clone_from(shortages.entry(group).or_insert_with(|| {
@@ -35,8 +32,8 @@ pub(super) fn record_shortages(
             }));
         }
 
-        let cause = TaskCause { shortage, ..TaskCause::default() }.into_field();
-        if cause == task.status.cause {
+        let recorded = task.status.cause.as_ref().map(|cause| cause.shortage.clone());
+        if shortage == recorded.unwrap_or_default() {
             continue;
         }
 
@@ -47,7 +44,9 @@ pub(super) fn record_shortages(
         } else if needs_own_write && pass.change_count() >= CHANGES_PER_PASS_MAX {
             *progress = Progress::Partial;
         } else {
-            pass.edit(service, key, task.id, |task| task.status.cause = cause);
+            pass.edit(service, key, task.id, |task| {
+                task.status.edit_cause(|cause| cause.shortage = shortage);
+            });
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_state::{Node, State, Task};
-use swarm_types::{ServiceId, status_text::Filter};
+use swarm_types::{ServiceId, causes::Filter};
 
 #[derive(Debug, Clone)]
 pub(crate) struct SidecarTemplates<'a> {

@@ -6,6 +6,7 @@ use super::{
     full_disk::is_slot_down,
     keep_pending,
     rank::NodeChoice,
+    wait_reason::WaitReason,
 };
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
@@ -25,10 +26,10 @@ use std::{
 };
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    NodeId, ServiceId, SharedSpec, TaskId, TaskState,
-    claims::DataClaim,
-    status_text::{Filter, SEARCHING},
+    CauseKind, NodeId, ServiceId, SharedSpec, TaskId, TaskState, causes::Filter, claims::DataClaim,
 };
+
+const SEARCHING: &str = "searching the nodes for the volumes of the task";
 
 /// Returns the tasks that no volume binds. The others are placed one by one, because each placement
 /// may bind the next task.
@@ -49,7 +50,7 @@ pub(super) fn place_bound_tasks(
     let last_resort = request.last_resort(pass.state);
     let mut unbound = Group::new();
     // Saves a check of all nodes for each further task that does not fit.
-    let mut last_failure: Option<((Binding, bool), String)> = None;
+    let mut last_failure: Option<((Binding, bool), WaitReason)> = None;
     for (key, task) in tasks {
         match settle_binding(pass, request, &task) {
             Binding::Unbound => unbound.push((key, task)),
@@ -59,7 +60,7 @@ pub(super) fn place_bound_tasks(
             Binding::Search if task.status.is_searching_volumes() => {}
             Binding::Search => pass.edit(service, key, task.id, |task| {
                 SEARCHING.clone_into(&mut task.status.message);
-                task.status.err.clear();
+                task.status.set_error(CauseKind::SearchingVolumes, "");
             }),
             binding => {
                 let fallback = if is_slot_down(pass, &task) { last_resort.as_ref() } else { None };
@@ -256,7 +257,7 @@ pub(super) fn choose_node(
     request: &PlacementRequest<'_>,
     loads: &mut Loads,
     failing: &BTreeSet<NodeId>,
-) -> Result<NodeChoice, String> {
+) -> Result<NodeChoice, WaitReason> {
     let mut request = request.clone();
     let mut failures = FilterFailures::default();
     if let Binding::Home { node, .. } | Binding::New { preferred: Some(node), .. } = binding
@@ -267,17 +268,17 @@ pub(super) fn choose_node(
     }
 
     match binding {
-        Binding::Blocked(obstacle) => return Err(obstacle.to_string()),
+        Binding::Blocked(obstacle) => return Err(WaitReason::volume(None, obstacle.to_string())),
         // The task runs on the node of its data, or waits.
         Binding::Node { node, volume } => {
-            let generic = if preset.is_some() {
-                Err("its primary is on another node")
-            } else {
-                request.check(node, loads).map_err(Filter::describe)
+            let filter = match preset {
+                Some(_) => None,
+                None => match request.check(node, loads) {
+                    Ok(generic) => return Ok((node, generic)),
+                    Err(filter) => Some(filter),
+                },
             };
-            return generic
-                .map(|generic| (node, generic))
-                .map_err(|failure| records.explain_wait(&volume, node, failure));
+            return Err(WaitReason::volume(filter, records.explain_wait(&volume, node, filter)));
         }
         Binding::New { excluded, .. } => request.excluded_nodes = excluded,
         Binding::Unbound | Binding::Home { .. } | Binding::Search => {}
@@ -288,7 +289,7 @@ pub(super) fn choose_node(
         NodeSource::new(&request, loads, failing.clone()).next(&request, loads, &mut failures);
     match choice {
         Some(choice) if preset.is_none() => Ok(choice),
-        _ => Err(failures.explain_for(request.service, loads)),
+        _ => Err(failures.wait_reason(request.service, loads)),
     }
 }
 

@@ -26,9 +26,9 @@ use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
+    causes::Filter,
     claims::{CopyCondition, is_bind_path},
     members::MemberSettings,
-    status_text::Filter,
     volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
 
@@ -280,7 +280,9 @@ impl VolumeRecords<'_> {
 
     /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if
     /// that node accepts tasks.
-    pub(crate) fn explain_wait(&self, name: &str, node: NodeId, failure: &str) -> String {
+    ///
+    /// `filter` rejects that node. It is `None` for a sidecar whose primary is elsewhere.
+    pub(crate) fn explain_wait(&self, name: &str, node: NodeId, filter: Option<Filter>) -> String {
         let host = self
             .get(name)
             .and_then(|volume| volume.copies.get(&node))
@@ -322,12 +324,13 @@ impl VolumeRecords<'_> {
         } else {
             format!("run `swarm volume move {from} NODE`")
         };
+        let failure = filter.map_or("its primary is on another node", Filter::describe);
         let detail = match (node.api.status.state, node.api.spec.availability) {
             (NodeState::Down, _) => format!("is down: start it, {restore}or {forget}"),
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
-            _ if failure == Filter::DiskFull.describe() => {
+            _ if filter == Some(Filter::DiskFull) => {
                 format!("has a full disk: free some space, or {moving}")
             }
             _ => format!("cannot run the task ({failure}): change the service, or {moving}"),

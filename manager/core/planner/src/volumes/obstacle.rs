@@ -1,7 +1,6 @@
 //! Lists why its data keeps a task from starting. The text becomes the error of the pending task.
 //!
-//! To add an obstacle, add a variant whose text starts with `volume `, because `status_text.rs`
-//! recognizes it by that word. Return it in `Binding::Blocked`.
+//! To add an obstacle, add a variant, and return it in `Binding::Blocked`.
 
 use super::records::COPIES_MAX;
 use swarm_state::{State, Volume, VolumeCopy};

@@ -367,12 +367,10 @@ fn run_without_arm_build(world: &mut World) -> usize {
             .collect();
         rejections += unfit.len();
         for (node, task) in unfit {
-            let err =
-                "wrong architecture: the swarm has the image web:latest only for amd64".into();
-            world.record_reports(
-                node,
-                &[(task, TaskStatus { state: TaskState::Rejected, err, ..TaskStatus::default() })],
-            );
+            let mut status = TaskStatus { state: TaskState::Rejected, ..TaskStatus::default() };
+            let kind = swarm_types::CauseKind::WrongArchitecture { detail: String::new() };
+            status.set_error(kind, "the swarm has the image only for amd64");
+            world.record_reports(node, &[(task, status)]);
         }
         world.run_agents();
         world.advance(1);

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use swarm_types::{
     Node as ApiNode, NodeId, Role, ServiceId, Timestamp, Version,
+    causes::NodeCauses,
     hosts::{HostAddress, NodeHosts},
 };
 
@@ -31,6 +32,9 @@ pub struct Node {
     /// here.
     #[serde(default)]
     pub state_since: Timestamp,
+    /// What `api.status.message` means. [`Self::set_status_message`] sets both.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub causes: NodeCauses,
     /// The log index of the last change of `api.spec`. An operator's update is checked against it,
     /// so status changes cause no conflict. A writer that changes the spec sets it to zero, and
     /// applying fills it in.
@@ -75,6 +79,11 @@ impl Node {
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.api.id
+    }
+
+    pub fn set_status_message(&mut self, message: &str, causes: NodeCauses) {
+        message.clone_into(&mut self.api.status.message);
+        self.causes = causes;
     }
 
     /// The address of the host that registered last.

@@ -135,7 +135,11 @@ impl World {
             };
         let container_status =
             Some(ContainerStatus { container_id: "c0ffee".into(), ..ContainerStatus::default() });
-        (state > task.status.state).then(|| TaskStatus {
+        if state <= task.status.state {
+            return None;
+        }
+
+        let mut status = TaskStatus {
             state,
             err: err.into(),
             container_status,
@@ -146,7 +150,9 @@ impl World {
                 .filter(|_| matches!(state, TaskState::Failed | TaskState::Complete)),
             timestamp: self.now,
             ..TaskStatus::default()
-        })
+        };
+        swarm_state::upgrade::causes::derive_task_cause(&mut status);
+        Some(status)
     }
 
     pub(crate) fn commit(&mut self, by: Actor, changes: Vec<Change>) {

@@ -11,7 +11,6 @@ use std::{io, os::unix::net::UnixStream, pin::pin, time::Duration};
 use swarm_backup_job::{Access, BackupProcess, Job, Operation, Report, Snapshot, program_path};
 use swarm_protocol::volumes::{Message, VolumeError};
 use swarm_state::ExternalEffect;
-use swarm_types::status_text::is_unknown_request;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::unix::{ReadHalf, WriteHalf},
@@ -65,14 +64,6 @@ pub(super) async fn wait_for_step(reader: &mut MessageReader) -> Result<NodeStep
             Ok((Message::Preload, _)) => return Ok(NodeStep::Preload),
             Ok((Message::Outcome(outcome), _)) => return outcome.map(|()| NodeStep::End),
             Ok(_) => return Err(VolumeError::unexpected_message()),
-            Err(VolumeError::Refused(refusal))
-                if is_unknown_request(&refusal, &reader.hostname) =>
-            {
-                return Err(VolumeError::Refused(format!(
-                    "the agent of node {} is too old for this request; upgrade it",
-                    reader.hostname
-                )));
-            }
             Err(error) => return Err(error),
         }
     }

@@ -25,8 +25,7 @@ use swarm_protocol::{
     restriction::{Restriction, may_use_image_copy},
 };
 use swarm_types::{
-    RegistryAuth, access::GrantKind, distribution::Distribution, error_chain::chain,
-    registry_attempts::RegistryFailure,
+    RegistryAuth, access::GrantKind, distribution::Distribution, registry_attempts::RegistryFailure,
 };
 use tokio::{sync::Mutex, time::timeout};
 
@@ -159,7 +158,7 @@ impl<'a> RestrictedImage<'a> {
                 Err(error) if error.is_temporary() && self.confirmed().await?.is_none() => {
                     return Err(lookup_error(&self.name, error));
                 }
-                Err(error) => fetch_error = Some(chain(&error)),
+                Err(error) => fetch_error = Some(error),
             }
         }
 
@@ -186,7 +185,7 @@ impl<'a> RestrictedImage<'a> {
                 Ok(true) => return Ok(None),
                 Ok(false) => {}
                 Err(error) if error.is_temporary() => return Err(lookup_error(&self.name, error)),
-                Err(error) => fetch_error = Some(chain(&error)),
+                Err(error) => fetch_error = Some(error),
             }
         }
 
@@ -199,7 +198,7 @@ impl<'a> RestrictedImage<'a> {
         );
         let failure = PullFailure::of_attempts(&failure).with_local_copy(has_image);
         match fetch_error {
-            Some(cause) => Ok(Some(failure.with_cause(cause))),
+            Some(error) => Ok(Some(failure.with_fetch_error(&error))),
             None => Ok(Some(failure)),
         }
     }
@@ -222,13 +221,13 @@ impl<'a> RestrictedImage<'a> {
         }
 
         self.confirmed().await?.ok_or_else(|| {
+            if self.may_use_copy {
+                return ExecutorError::NoImage(format!("No such image: {name}"));
+            }
+
             let hint = grant_hint(self.stack, GrantKind::Image, name.repository());
-            let rule = if self.may_use_copy {
-                String::new()
-            } else {
-                format!("; the stack may not use a node's copy; {hint}")
-            };
-            ExecutorError::NoImage(format!("No such image: {name}{rule}"))
+            let rule = format!("the stack may not use a node's copy; {hint}");
+            ExecutorError::ForbiddenCopy { image: name.to_string(), rule }
         })
     }
 

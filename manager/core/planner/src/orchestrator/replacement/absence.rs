@@ -29,10 +29,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Task};
-use swarm_types::{
-    Availability, NodeId, ServiceId, TaskState, UpdateState, claims::is_bind_path,
-    status_text::has_left_swarm,
-};
+use swarm_types::{Availability, NodeId, ServiceId, TaskState, UpdateState, claims::is_bind_path};
 
 /// Runs before the other steps of a pass, so that none of them takes a task that has returned for
 /// a stopped one. `services` have absent tasks.
@@ -134,7 +131,7 @@ pub(super) fn find_final_cause(
     let is_drained =
         node.api.spec.availability == Availability::Drain && !pass.planning.reboots.keeps(task);
 
-    if has_left_swarm(&node.api) {
+    if node.causes.has_left {
         Some(StopCause::NodeRemoved)
     } else if is_drained && !has_returned {
         Some(StopCause::Drain)

@@ -17,8 +17,8 @@ use crate::{
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    Extensions, NodeId, TaskId, TaskState, deploy::tied_node, schedule::format_duration,
-    status_text::NO_NODE,
+    Extensions, NodeId, TaskId, TaskState, causes::NO_NODE, deploy::tied_node,
+    schedule::format_duration,
 };
 
 /// Runs before the scheduler, and tells it which successors get no node yet.

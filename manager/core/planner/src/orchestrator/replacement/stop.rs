@@ -27,8 +27,9 @@ use crate::{
 };
 use std::sync::Arc;
 use swarm_state::{Change, Object, Task};
-use swarm_types::{TaskId, TaskState, Timestamp, status_text::ENFORCER_MESSAGE};
+use swarm_types::{CauseKind, TaskId, TaskState, Timestamp};
 
+const ENFORCER_MESSAGE: &str = "task rejected by constraint enforcer";
 const ENFORCER_ERROR: &str = "assigned node no longer meets constraints";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -325,7 +326,7 @@ pub(crate) fn write_rejection(task: &mut Task, now: Timestamp) {
     task.status.state = TaskState::Rejected;
     task.status.timestamp = now;
     ENFORCER_MESSAGE.clone_into(&mut task.status.message);
-    ENFORCER_ERROR.clone_into(&mut task.status.err);
+    task.status.set_error(CauseKind::Unfit, ENFORCER_ERROR);
 }
 
 fn write_orphaning(task: &mut Task, message: &str, now: Timestamp) {

@@ -53,7 +53,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     };
 
     let now = pass.planning.now;
-    pass.edit_service(|service| roll_back_canary(service, &reason, now));
+    pass.edit_service(|service| roll_back_canary(service, &reason.text, reason.task, now));
 }
 
 /// Stops the canary tasks that are outdated or exceed the count. Running tasks stay first.

@@ -3,8 +3,8 @@
 use super::{
     late_tasks::awaits_late_task,
     verdict::{
-        complete_update, count_outdated, early_exit_reason, overdue_reason, pause_or_roll_back,
-        start_update,
+        FailureReason, complete_update, count_outdated, early_exit_reason, overdue_reason,
+        pause_or_roll_back, start_update,
     },
 };
 use crate::{
@@ -88,7 +88,7 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
     let is_open = slots.iter().any(|slot| slot.is_unfinished);
     let stuck = if is_open { None } else { slots.iter().find_map(|slot| slot.stuck.clone()) };
 
-    match stuck.or_else(|| stall_reason(pass, &slots, settings)) {
+    match stuck.or_else(|| stall_reason(pass, &slots, settings).map(FailureReason::without_task)) {
         // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
         Some(reason) => pause_or_roll_back(pass, &reason, settings),
         None => {
@@ -102,7 +102,7 @@ struct SlotProgress {
     key: SlotKey,
     is_unfinished: bool,
     /// The reason why the update no longer waits for a slot that keeps its old task.
-    stuck: Option<String>,
+    stuck: Option<FailureReason>,
     /// The last time at which a task of this update was created or started to run.
     progressed_at: Option<Timestamp>,
 }

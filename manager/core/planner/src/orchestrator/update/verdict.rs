@@ -22,10 +22,26 @@ use crate::{
     specs::admission::SpecAdmission,
 };
 use swarm_state::{Rollout, Service, State, StoredSpec, Task, UNHEALTHY_GRACE};
-use swarm_types::{
-    FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version,
-    status_text::is_canary_rollback,
-};
+use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
+
+/// Why an update pauses or rolls back.
+#[derive(Clone)]
+pub(super) struct FailureReason {
+    /// The task that the text names.
+    pub(super) task: Option<TaskId>,
+    /// Continues a message such as "update paused".
+    pub(super) text: String,
+}
+
+impl FailureReason {
+    fn of_task(task: &Task, text: String) -> Self {
+        Self { task: Some(task.id), text }
+    }
+
+    pub(super) fn without_task(text: String) -> Self {
+        Self { task: None, text }
+    }
+}
 
 /// Counts the slot's failed tasks against the running update. Pauses or rolls back the update if
 /// too many have failed.
@@ -81,45 +97,50 @@ fn is_early(ended: &Task, settings: UpdateSettings) -> bool {
 }
 
 /// The text up to the colon is Docker's.
-pub(super) fn early_exit_reason(task: &Task) -> String {
+pub(super) fn early_exit_reason(task: &Task) -> FailureReason {
     let cause = if task.status.err.is_empty() {
         format!("it is {}", task.status.state)
     } else {
         task.status.err.clone()
     };
-    format!("due to failure or early termination of task {}: {cause}", task.id)
+    let text = format!("due to failure or early termination of task {}: {cause}", task.id);
+    FailureReason::of_task(task, text)
 }
 
 pub(super) fn overdue_reason(
     pass: &ServicePass<'_, '_>,
     task: &Task,
     settings: UpdateSettings,
-) -> String {
+) -> FailureReason {
     if task.is_failing_check() {
         let seconds = UNHEALTHY_GRACE.as_secs();
-        return format!("because task {} has failed its health check for {seconds} s", task.id);
+        let text = format!("because task {} has failed its health check for {seconds} s", task.id);
+        return FailureReason::of_task(task, text);
     }
 
     let tasks = pass.tasks(SlotKey::of(task));
     if let Some(reason) = tasks.iter().find_map(|old| old.held_stop()) {
         let seconds = settings.progress_timeout.as_secs();
-        return format!("after a wait of {seconds} s, because {reason}");
+        return FailureReason::without_task(format!(
+            "after a wait of {seconds} s, because {reason}"
+        ));
     }
 
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
-    format!(
+    let text = format!(
         "because task {} did not run within {} s; it is {}: {detail}",
         task.id,
         settings.progress_timeout.as_secs(),
         task.status.current_state()
-    )
+    );
+    FailureReason::of_task(task, text)
 }
 
 fn record_failure(
     pass: &mut ServicePass<'_, '_>,
     service: &Service,
     task: TaskId,
-    reason: &str,
+    reason: &FailureReason,
     settings: UpdateSettings,
 ) {
     let mut rollout = service.rollout.clone().unwrap_or_default();
@@ -138,12 +159,13 @@ fn record_failure(
 /// update until the operator changes the service.
 pub(super) fn pause_or_roll_back(
     pass: &mut ServicePass<'_, '_>,
-    reason: &str,
+    reason: &FailureReason,
     settings: UpdateSettings,
 ) {
     let now = pass.planning.now;
     let admission = pass.planning.admission;
     let state = pass.planning.state;
+    let FailureReason { task: failed_task, text: reason } = reason;
 
     pass.edit_service(|service| {
         service.rollout = None;
@@ -183,6 +205,8 @@ pub(super) fn pause_or_roll_back(
                 );
             }
         }
+
+        service.update.get_or_insert_default().failed_task = *failed_task;
     });
 
     let service = pass.service();
@@ -247,12 +271,13 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
         };
 
         // The rollback of a canary completes at once, so no client has seen its reason yet.
-        let reason = service
-            .update
-            .as_ref()
-            .filter(|update| is_canary_rollback(update))
-            .map(|update| update.message.as_str());
-        set_status(service, state, reason.unwrap_or(message).to_owned(), now);
+        match &mut service.update {
+            Some(update) if update.is_canary_rollback => {
+                update.state = state;
+                update.completed_at = Some(now);
+            }
+            _ => set_status(service, state, message.to_owned(), now),
+        }
     });
 }
 
@@ -260,6 +285,8 @@ fn set_status(service: &mut Service, state: UpdateState, message: String, now: T
     let status = service.update.get_or_insert_with(UpdateStatus::default);
     status.state = state;
     status.message = message;
+    status.failed_task = None;
+    status.is_canary_rollback = false;
 
     match state {
         UpdateState::Updating | UpdateState::RollbackStarted => {

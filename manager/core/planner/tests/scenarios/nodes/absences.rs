@@ -16,7 +16,6 @@ use swarm_types::{
     TaskState,
     placement::WITH_LABEL,
     restart::{NODE_WAIT_LABEL, RESTART_LABEL},
-    status_text::NODE_LEFT,
     volumes::STICKY_LABEL,
 };
 
@@ -291,7 +290,7 @@ fn no_task_waits_for_a_node_that_has_left() {
 
     world.edit_node("n1", |node| {
         node.api.status.state = NodeState::Down;
-        node.api.status.message = NODE_LEFT.into();
+        node.causes.has_left = true;
     });
 
     assert_eq!(world.step(), "stop db.1 on n1\ncreate db.1 on n2\n");

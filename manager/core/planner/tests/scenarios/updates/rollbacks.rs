@@ -20,8 +20,11 @@ fn the_action_rollback_goes_back_and_leaves_untouched_tasks_alone() {
     assert_eq!(text, format!("keep web.1\nstop web.1 on n1\nservice web: {message}\n"));
     assert_eq!(world.running("web"), 3, "the pull failed, so nothing was stopped");
     assert_eq!(world.get("web").previous, None);
+    let failed_task = |world: &World| world.get("web").update.as_ref().unwrap().failed_task;
+    assert_eq!(failed_task(&world), Some(task));
     world.settle_for(12);
     assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
+    assert_eq!(failed_task(&world), None);
     assert_eq!((world.running("web"), updated(&world, "web")), (3, 3));
     assert_eq!(world.newest("web.3").id, untouched);
     assert_eq!(world.state.specs().count(), 2, "history still names the broken one");

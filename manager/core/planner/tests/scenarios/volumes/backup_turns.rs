@@ -129,7 +129,7 @@ impl Leader {
         );
     }
 
-    fn record(&mut self, step: &BackupStep, outcome: &Result<StepOutput, String>) {
+    fn record(&mut self, step: &BackupStep, outcome: &Result<StepOutput, backups::StepError>) {
         self.world.commit(
             Actor::Planner,
             backups::record_step(&self.world.state, step, outcome, self.world.now),
@@ -276,10 +276,8 @@ fn a_copy_that_lacked_space_waits_until_it_has_the_node_alone() {
     leader.work_after(TURN);
 
     let (second, _) = leader.running.remove(1);
-    leader.record(
-        &second,
-        &Err("a consistent copy needs 9 MB, and the disk can spare 8 MB".to_owned()),
-    );
+    let fault = Some(swarm_types::backups::BackupFault::LackOfSpace);
+    leader.record(&second, &Err(backups::StepError { text: "no room".to_owned(), fault }));
 
     assert!(!leader.work_after(600).contains("b_slow"));
     leader.finish_oldest_step();

@@ -106,6 +106,7 @@ impl Leader {
             } else {
                 self.execute(step)
             };
+            let outcome = outcome.map_err(backups::StepError::from);
             self.world.commit(
                 Actor::Planner,
                 backups::record_step(&self.world.state, step, &outcome, self.world.now),
@@ -627,7 +628,7 @@ fn a_bind_without_a_snapshot_can_fail_alone() {
 
     let mut output = leader.execute(&step).unwrap();
     output.snapshots.remove(bind);
-    output.failures.insert(bind, "it is a link".to_owned());
+    output.failures.insert(bind, "it is a link".to_owned().into());
     let changes = backups::record_step(&leader.world.state, &step, &Ok(output), leader.world.now);
     leader.world.commit(Actor::Planner, changes);
 

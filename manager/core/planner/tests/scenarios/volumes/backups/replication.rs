@@ -3,8 +3,8 @@
 use super::*;
 use crate::sidecars::sidecar_of;
 use crate::volumes::members::{add_probe, claim, peers, replicas, resign};
+use swarm_types::backups::BackupFault;
 use swarm_types::backups::policy::{DEFAULT_FREEZE_LIMIT, FREEZE_LABEL, LEADER_FREEZE_LIMIT};
-use swarm_types::status_text::FREEZE_OVERRUN;
 
 fn freeze_limits(world: &World) -> Vec<Duration> {
     Coverage::of(&world.state).covered.iter().map(|data| data.freeze_limit).collect()
@@ -81,7 +81,8 @@ fn an_overrun_on_the_primary_asks_for_a_replica() {
     leader.request("data").unwrap();
     let step = data_steps(&mut leader).remove(0);
 
-    let overrun = Err(FREEZE_OVERRUN.to_owned());
+    let fault = Some(BackupFault::FreezeOverrun);
+    let overrun = Err(backups::StepError { text: "too slow".to_owned(), fault });
     let changes = backups::record_step(&leader.world.state, &step, &overrun, leader.world.now);
     leader.world.commit(Actor::Planner, changes);
 
