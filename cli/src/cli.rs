@@ -4,7 +4,6 @@ use crate::command_line::{BooleanFlag as _, csv};
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, unless_stdout_closed, warn};
 use crate::suggestion::did_you_mean;
-use crate::wording::reword_error;
 use futures_util::StreamExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,8 +12,9 @@ use swarm_client::{
     ApiVersion, Client, ClientError, ClientOptions, ConfigFile, ConnectFlags, Environment,
     RequestBuilder, Transport, config_dir, context_name, resolve,
 };
-use swarm_engine_api::decode_response;
 use swarm_types::{Node, RegistryAuth, SwarmInfo};
+
+pub(crate) use swarm_console::response::{SwarmSection, decode};
 
 /// The global flags.
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -426,17 +426,6 @@ impl Api {
     }
 }
 
-/// The part of `/info` that describes the swarm.
-#[derive(serde::Deserialize)]
-pub(crate) struct SwarmSection {
-    #[serde(rename = "Swarm", default)]
-    pub(crate) swarm: SwarmInfo,
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(text: &[u8]) -> CliResult<T> {
-    decode_response(text).map_err(|e| CliError::new(format!("Error reading JSON: {e}")))
-}
-
 /// Replaces dockerd's response to a path that only the agent serves.
 pub(crate) fn explain_missing_endpoint(error: ClientError) -> CliError {
     match error {
@@ -460,11 +449,5 @@ fn with_body(request: RequestBuilder, body: Option<&impl Serialize>) -> RequestB
     match body {
         Some(body) => request.json(body),
         None => request,
-    }
-}
-
-impl From<ClientError> for CliError {
-    fn from(error: ClientError) -> Self {
-        Self::new(reword_error(&error.to_string()))
     }
 }

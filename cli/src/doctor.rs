@@ -5,7 +5,7 @@ use crate::color;
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors, warn};
-use crate::wording::reword_error;
+use crate::wording::format_line;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use swarm_client::paths;
@@ -146,23 +146,4 @@ fn print_finding(finding: &Finding) -> CliResult {
         _ => return print_line(&line),
     };
     print_raw(&format!("{}\n", color::paint(style, &escape_control(&line))))
-}
-
-pub(crate) fn format_line(finding: &Finding) -> String {
-    let subject = match &finding.node_id {
-        _ if !finding.hostname.is_empty() => finding.hostname.as_str(),
-        Some(id) => id.as_str(),
-        None => "cluster",
-    };
-    let advice =
-        if finding.advice.is_empty() { String::new() } else { format!(" {}.", finding.advice) };
-    let severity = if finding.is_note() {
-        "NOTE".to_owned()
-    } else {
-        finding.severity.as_str().to_uppercase()
-    };
-    let message = reword_error(finding.message.trim_end_matches('.'));
-
-    // Errors of other programs may span several lines.
-    format!("{severity}: {subject}: {}: {message}.{advice}", finding.check).replace('\n', " ")
 }

@@ -16,7 +16,7 @@
 //!
 //! # Where to look
 //!
-//! - `wording.rs` adapts the API's errors, which keep Docker's texts.
+//! - `swarm_console` prints, and adapts the API's errors, which keep Docker's texts.
 //! - `host/`, `adopt/` and `node/drain.rs` have the procedures that run in the client and stop with
 //!   it: `host add`, `host upgrade`, `host reboot`, `adopt` and `node drain --move-volumes`.
 
@@ -30,20 +30,16 @@ mod alert;
 mod audit;
 mod backup;
 mod cli;
-mod color;
 mod command;
 mod command_line;
 mod doctor;
-mod error;
 mod host;
 mod inspect_any;
 mod json_patch;
 mod login;
 mod network;
 mod node;
-mod output;
 mod payload;
-mod prompt;
 mod prune;
 mod query;
 mod quorum;
@@ -60,11 +56,10 @@ mod system;
 mod times;
 mod user;
 mod volume;
-mod wait;
-mod wording;
 
 use error::CliError;
 use std::process::ExitCode;
+use swarm_console::{color, error, output, prompt, wait, wording};
 
 fn main() -> ExitCode {
     let words: Result<Vec<String>, CliError> = std::env::args_os()

@@ -8,13 +8,13 @@ use super::helpers::{SECRET_READER, ensure_image, program_directories, remove_se
 use super::hosts::{SwarmHost, SwarmHosts, read};
 use crate::error::{CliError, CliResult};
 use crate::query::Filters;
-use crate::service::logs::stream::FrameDecoder;
 use crate::wait::{require, retry};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use std::path::Path;
 use swarm_adopt::{DockerTask, HELPER_LABEL, PayloadPlan, Plan};
 use swarm_client::Client;
+use swarm_console::frames::FrameDecoder;
 use swarm_files::beneath::{input_status, read_input};
 use swarm_types::{Availability, Payload};
 use tokio::io::AsyncReadExt as _;

@@ -7,7 +7,6 @@
 mod add;
 mod context;
 mod maintenance;
-pub(crate) mod progress;
 
 use crate::cli::Cli;
 use crate::command_line::Invocation;

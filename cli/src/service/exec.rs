@@ -2,7 +2,6 @@
 
 use super::containers::{CONCURRENT_TASKS_MAX, TaskContainer, find_all, find_one};
 use super::flags::parse;
-use super::logs::stream::{Frame, FrameDecoder};
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
@@ -13,6 +12,7 @@ use rustix::stdio::{stdin, stdout};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use serde_json::{Value, json};
 use std::io::IsTerminal as _;
+use swarm_console::frames::{Frame, FrameDecoder};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -151,7 +151,7 @@ async fn print_output(
         }
 
         decoder.extend(&buffer[..length]);
-        while let Some(Frame { stream, text }) = decoder.next()? {
+        while let Some(Frame { stream, text }) = decoder.next_frame()? {
             let is_stderr = stream == Frame::STDERR;
             if prefix.is_empty() {
                 write_bytes(is_stderr, text)?;

@@ -6,13 +6,13 @@
 use super::check::{ClusterFlags, PlannedNode, plan_nodes};
 use super::members::{ADOPTED_LABEL, node_ids, read_members, read_unlock_key};
 use crate::adopt::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::doctor::format_line;
 use crate::error::{CliError, CliResult};
-use crate::host::progress::Progress;
 use crate::output::{print, warn};
 use crate::wait::{require, retry};
+use crate::wording::format_line;
 use std::io::IsTerminal as _;
 use swarm_client::paths;
+use swarm_console::progress::hosts::Progress;
 use swarm_hosts::{SSH_LABEL, collect_all, ensure_node_labels, for_each_host};
 use swarm_types::{
     CaConfig, Finding, InitRequest, JoinRequest, LocalNodeState, Network, Node, NodeSpec,

@@ -12,9 +12,9 @@ pub(super) use check::{FinishRecord, check, confirm};
 
 use super::cluster::node_ids;
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
-use crate::doctor::format_line;
 use crate::error::{CliError, CliResult};
 use crate::wait::retry;
+use crate::wording::format_line;
 use serde_json::Value;
 use swarm_client::paths;
 use swarm_types::{Finding, Severity};

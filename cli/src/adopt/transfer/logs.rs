@@ -4,10 +4,10 @@
 use super::orchestrator::Orchestrator;
 use crate::error::CliResult;
 use crate::output::warn;
-use crate::service::logs::stream::FrameDecoder;
 use futures_util::future::join_all;
 use std::time::Duration;
 use swarm_adopt::transfer::ServiceRecord;
+use swarm_console::frames::FrameDecoder;
 
 /// The return waits for the logs.
 const TIMEOUT: Duration = Duration::from_secs(5);

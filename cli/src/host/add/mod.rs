@@ -8,13 +8,13 @@ mod target;
 pub(super) use flags::{AddArgs, EXAMPLES};
 
 use super::context::{ContextState, grant_socket_access, write_context};
-use super::progress::Progress;
 use crate::cli::Cli;
 use crate::command_line::Invocation;
 use crate::doctor;
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print, print_line, warn};
 use plan::{ContextPlan, HostPlan, Plan, build_plan};
+use swarm_console::progress::hosts::Progress;
 use swarm_hosts::{
     Candidate, ensure_ready_with_labels, for_each_host, init_swarm, join_swarm,
     observe_engine_caveats,

@@ -151,9 +151,3 @@ fn name_host(member: &Member, error: &CliError) -> CliError {
     let lines: Vec<_> = text.lines().map(|line| format!("{}: {line}", member.name)).collect();
     lines.join("\n").into()
 }
-
-impl From<MemberError> for CliError {
-    fn from(error: MemberError) -> Self {
-        Self::new(error.to_string())
-    }
-}

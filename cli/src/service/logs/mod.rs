@@ -1,7 +1,7 @@
 //! `service logs` and `stack logs`: stream the logs of a service, a task or a stack.
 
 mod prefix;
-pub(crate) mod stream;
+mod stream;
 
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
@@ -11,8 +11,9 @@ use crate::query::{Filters, escape};
 use crate::times;
 use futures_util::StreamExt as _;
 use prefix::PrefixCache;
-use stream::{Frame, FrameDecoder, LogLine};
+use stream::LogLine;
 use swarm_client::paths;
+use swarm_console::frames::{Frame, FrameDecoder};
 use swarm_types::{Service, Task, TaskSpec, Timestamp};
 
 #[derive(clap::Args, Debug, Clone, Default)]
@@ -179,7 +180,7 @@ async fn print_frames(flags: &LogsFlags, url: &str, slot_width: usize, cli: &Cli
     while let Some(chunk) = unless_stdout_closed(chunks.next()).await? {
         decoder.extend(&chunk?);
         let mut printer = Printer::default();
-        while let Some(frame) = decoder.next()? {
+        while let Some(frame) = decoder.next_frame()? {
             if raw {
                 printer.print(frame.stream, &[frame.text])?;
                 continue;
@@ -207,7 +208,7 @@ pub(super) async fn read_tail(task: &Task, lines: usize, cli: &Cli) -> CliResult
             continue;
         }
         decoder.extend(&chunk?);
-        while let Some(frame) = decoder.next()? {
+        while let Some(frame) = decoder.next_frame()? {
             text.extend_from_slice(frame.text);
         }
     }

@@ -10,14 +10,14 @@ mod canary;
 mod clean_exit;
 mod failures;
 mod job;
-mod message;
 mod moved_slots;
 mod obstacles;
-mod screen;
 mod sidecars;
 mod slots;
 mod tracker;
 mod wait;
+
+use swarm_console::progress::{message, screen};
 
 pub(crate) use failures::is_updating;
 pub(crate) use message::ProgressMessage;

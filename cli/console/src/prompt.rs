@@ -7,7 +7,7 @@ use std::io::{self, Write};
 
 /// Writes `prompt` to `output`, and reads one line with terminal echo disabled. Standard input must
 /// be a terminal.
-pub(crate) fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Result<String> {
+pub fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Result<String> {
     let stdin = io::stdin();
     let shown = tcgetattr(&stdin)?;
     let mut hidden = shown.clone();
@@ -26,7 +26,7 @@ pub(crate) fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Resu
 }
 
 /// Prompts on standard input. Only `y` confirms; end of input declines.
-pub(crate) fn confirm(prompt: &str) -> CliResult<bool> {
+pub fn confirm(prompt: &str) -> CliResult<bool> {
     print(&format!("{prompt} [y/N] "))?;
 
     let mut input = String::new();

@@ -1,8 +1,11 @@
 //! The error of a command: a message and an exit code.
 
+use crate::wording::reword_error;
 use std::fmt;
+use swarm_client::ClientError;
+use swarm_hosts::{HostError, maintenance::MemberError};
 
-pub(crate) type CliResult<T = ()> = Result<T, CliError>;
+pub type CliResult<T = ()> = Result<T, CliError>;
 
 /// Exit code for runtime errors.
 const RUNTIME: u8 = 1;
@@ -15,41 +18,41 @@ const BROKEN_PIPE: u8 = 141;
 
 /// A message for standard error and an exit code. An empty message is not printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CliError {
+pub struct CliError {
     text: String,
     code: u8,
 }
 
 impl CliError {
-    pub(crate) fn new(text: impl Into<String>) -> Self {
+    pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: RUNTIME }
     }
 
     /// Reports an invalid command line.
-    pub(crate) fn flags(text: impl Into<String>) -> Self {
+    pub fn flags(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: FLAGS }
     }
 
     /// Reports an invalid template.
-    pub(crate) fn template(text: impl Into<String>) -> Self {
+    pub fn template(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: TEMPLATE }
     }
 
-    pub(crate) fn with_code(text: String, code: u8) -> Self {
+    pub fn with_code(text: String, code: u8) -> Self {
         Self { text, code }
     }
 
     /// Exits with `code` and prints no message.
-    pub(crate) fn silent(code: u8) -> Self {
+    pub fn silent(code: u8) -> Self {
         Self { text: String::new(), code }
     }
 
-    pub(crate) fn code(&self) -> u8 {
+    pub fn code(&self) -> u8 {
         self.code
     }
 
     /// Prefixes the message with `subject`. A silent error stays silent.
-    pub(crate) fn context(self, subject: &str) -> Self {
+    pub fn context(self, subject: &str) -> Self {
         if self.text.is_empty() {
             return self;
         }
@@ -58,7 +61,7 @@ impl CliError {
 
     /// Combines errors, one per line, under the exit code of the first. Returns `Ok` for an empty
     /// list.
-    pub(crate) fn join(failures: Vec<Self>) -> CliResult {
+    pub fn join(failures: Vec<Self>) -> CliResult {
         let mut failures = failures.into_iter();
         let Some(mut all) = failures.next() else {
             return Ok(());
@@ -82,8 +85,20 @@ impl fmt::Display for CliError {
 
 impl std::error::Error for CliError {}
 
-impl From<swarm_hosts::HostError> for CliError {
-    fn from(error: swarm_hosts::HostError) -> Self {
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> Self {
+        Self::new(reword_error(&error.to_string()))
+    }
+}
+
+impl From<HostError> for CliError {
+    fn from(error: HostError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+impl From<MemberError> for CliError {
+    fn from(error: MemberError) -> Self {
         Self::new(error.to_string())
     }
 }

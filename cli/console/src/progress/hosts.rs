@@ -1,15 +1,15 @@
 //! Shows one line of progress for each host.
 
+use super::{message::ProgressMessage, screen::Screen};
 use crate::output::{escape_control, print_raw, terminal_size};
-use crate::service::progress::{ProgressMessage, Screen};
 use std::cell::RefCell;
 
-pub(crate) struct Progress {
+pub struct Progress {
     screen: RefCell<Screen>,
 }
 
 impl Progress {
-    pub(crate) fn new(names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    pub fn new(names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let names: Vec<_> = names.into_iter().collect();
         // The cursor cannot return to a line that has left the screen.
         let fits = terminal_size().is_some_and(|size| names.len() < size.rows);
@@ -20,7 +20,7 @@ impl Progress {
         progress
     }
 
-    pub(crate) fn set(&self, name: &str, text: &str) {
+    pub fn set(&self, name: &str, text: &str) {
         let line = ProgressMessage::Line {
             id: escape_control(name).into(),
             text: escape_control(text).into(),

@@ -14,17 +14,17 @@ const HEIGHT: usize = 24;
 
 /// Prints `text`. Escapes control characters on a terminal, because some names and errors come from
 /// other hosts.
-pub(crate) fn print(text: &str) -> CliResult {
+pub fn print(text: &str) -> CliResult {
     print_raw(&if std::io::stdout().is_terminal() { escape_control(text) } else { text.into() })
 }
 
 /// Prints `text` without escaping. Use it only if the CLI itself generated all control characters.
-pub(crate) fn print_raw(text: &str) -> CliResult {
+pub fn print_raw(text: &str) -> CliResult {
     write_bytes(false, text.as_bytes())
 }
 
 /// Writes to standard error or to standard output, and flushes.
-pub(crate) fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
+pub fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
     if is_stderr {
         std::io::stderr().write_all(bytes)?;
     } else {
@@ -35,12 +35,12 @@ pub(crate) fn write_bytes(is_stderr: bool, bytes: &[u8]) -> CliResult {
     Ok(())
 }
 
-pub(crate) fn print_line(text: &str) -> CliResult {
+pub fn print_line(text: &str) -> CliResult {
     print(&format!("{text}\n"))
 }
 
 /// Like [`print()`], with colored states.
-pub(crate) fn print_table(table: &str) -> CliResult {
+pub fn print_table(table: &str) -> CliResult {
     if !stdout_has_colors() {
         return print(table);
     }
@@ -53,25 +53,25 @@ pub(crate) fn print_table(table: &str) -> CliResult {
 }
 
 /// True on a terminal with colors. `NO_COLOR` and `CLICOLOR_FORCE` override the detection.
-pub(crate) fn stdout_has_colors() -> bool {
+pub fn stdout_has_colors() -> bool {
     AutoStream::choice(&std::io::stdout()) != ColorChoice::Never
 }
 
 /// Prints a warning to standard error.
-pub(crate) fn warn(text: &str) {
+pub fn warn(text: &str) {
     print_to_stderr(color::WARNING, text);
 }
 
 /// Prints an error to standard error. Only its first line has a color, because usage, advice or a
 /// log follows.
-pub(crate) fn print_error(text: &str) {
+pub fn print_error(text: &str) {
     for (part, style) in text.splitn(2, '\n').zip([color::ERROR, Style::new()]) {
         print_to_stderr(style, part);
     }
 }
 
 /// Prints `text` and a line end.
-pub(crate) fn print_to_stderr(style: Style, text: &str) {
+pub fn print_to_stderr(style: Style, text: &str) {
     let stderr = std::io::stderr();
     let text = if stderr.is_terminal() { escape_control(text) } else { text.into() };
     let style =
@@ -82,7 +82,7 @@ pub(crate) fn print_to_stderr(style: Style, text: &str) {
 }
 
 /// Escapes all control characters but line ends and tabs.
-pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
+pub fn escape_control(text: &str) -> Cow<'_, str> {
     let is_escaped = |c: char| c.is_control() && c != '\n' && c != '\t';
     if !text.contains(is_escaped) {
         return text.into();
@@ -95,7 +95,7 @@ pub(crate) fn escape_control(text: &str) -> Cow<'_, str> {
 
 /// Awaits `next`, but fails with a broken pipe as soon as the reader closes standard output. On an
 /// idle stream, the next write would detect this much later.
-pub(crate) async fn unless_stdout_closed<T>(next: impl Future<Output = T>) -> CliResult<T> {
+pub async fn unless_stdout_closed<T>(next: impl Future<Output = T>) -> CliResult<T> {
     tokio::select! {
         biased;
         next = next => Ok(next),
@@ -116,18 +116,18 @@ async fn stdout_closed() {
 }
 
 /// Returns the width of standard output, or `None` if it is not a terminal.
-pub(crate) fn terminal_width() -> Option<usize> {
+pub fn terminal_width() -> Option<usize> {
     terminal_size().map(|size| size.columns)
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct TerminalSize {
-    pub(crate) rows: usize,
-    pub(crate) columns: usize,
+pub struct TerminalSize {
+    pub rows: usize,
+    pub columns: usize,
 }
 
 /// Returns the size of standard output, or `None` if it is not a terminal.
-pub(crate) fn terminal_size() -> Option<TerminalSize> {
+pub fn terminal_size() -> Option<TerminalSize> {
     let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout()).ok()?;
     let known_or = |cells: u16, default| if cells == 0 { default } else { usize::from(cells) };
     Some(TerminalSize {
@@ -136,7 +136,7 @@ pub(crate) fn terminal_size() -> Option<TerminalSize> {
     })
 }
 
-pub(crate) fn help_width() -> usize {
+pub fn help_width() -> usize {
     match rustix::termios::tcgetwinsize(rustix::stdio::stdin()) {
         Ok(size) if size.ws_col > 0 => usize::from(size.ws_col),
         _ => WIDTH,

@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Outlasts the election of a leader, also in Docker's swarm.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Covers several elections of Docker's managers, which take up to 20 s each.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// A long wait prints its reason this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Covers an election and a restart of the agent.
-pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(180);
+pub const OUTAGE_MAX: Duration = Duration::from_secs(180);
 /// Parts of Docker's texts for an election, and for a local manager that restarts or is too slow to
 /// report its status.
 const OUTAGES: [&str; 2] = ["The swarm does not have a leader", "Manager is being prepared"];
@@ -26,19 +26,13 @@ struct Pace {
 }
 
 /// For a wait that adds to the interruption of a service.
-pub(crate) async fn poll<T>(
-    limit: Duration,
-    attempt: impl AsyncFnMut() -> CliResult<T>,
-) -> CliResult<T> {
+pub async fn poll<T>(limit: Duration, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
     let pace = Pace { attempt_timeout: REQUEST_TIMEOUT, interval_max: Duration::from_millis(200) };
     repeat(limit, pace, attempt).await
 }
 
 /// For a step that may fail during an election. `action` follows "could not".
-pub(crate) async fn retry<T>(
-    action: &str,
-    attempt: impl AsyncFnMut() -> CliResult<T>,
-) -> CliResult<T> {
+pub async fn retry<T>(action: &str, attempt: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
     let pace = Pace { attempt_timeout: STEP_TIMEOUT, interval_max: Duration::from_millis(500) };
     let result = repeat(STEP_TIMEOUT, pace, attempt).await;
     result.map_err(|error| {
@@ -47,7 +41,7 @@ pub(crate) async fn retry<T>(
 }
 
 /// For a wait of minutes, in which each attempt may add a line to the host's log of sudo.
-pub(crate) async fn wait_for<T>(
+pub async fn wait_for<T>(
     subject: &str,
     limit: Duration,
     attempt: impl AsyncFnMut() -> CliResult<T>,
@@ -58,7 +52,7 @@ pub(crate) async fn wait_for<T>(
 }
 
 /// For a read that follows work which the next leader continues. Any other error is final.
-pub(crate) async fn outlast_outage<T>(mut read: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
+pub async fn outlast_outage<T>(mut read: impl AsyncFnMut() -> CliResult<T>) -> CliResult<T> {
     let attempt = async || match read().await {
         Err(error) if OUTAGES.iter().any(|text| error.to_string().contains(text)) => Err(error),
         result => Ok(result),
@@ -91,7 +85,7 @@ async fn repeat<T>(
     }
 }
 
-pub(crate) async fn within<T, E: Into<CliError>>(
+pub async fn within<T, E: Into<CliError>>(
     limit: Duration,
     work: impl Future<Output = Result<T, E>>,
 ) -> CliResult<T> {
@@ -103,7 +97,7 @@ pub(crate) async fn within<T, E: Into<CliError>>(
 
 /// A failure cancels no other request, which could otherwise take effect after the caller has moved
 /// on.
-pub(crate) async fn complete_all(
+pub async fn complete_all(
     work: impl Iterator<Item = impl Future<Output = CliResult>>,
 ) -> CliResult {
     let mut errors = Vec::from_iter(join_all(work).await.into_iter().filter_map(Result::err));
@@ -111,6 +105,6 @@ pub(crate) async fn complete_all(
     CliError::join(errors)
 }
 
-pub(crate) fn require(condition: bool, problem: impl Into<String>) -> CliResult {
+pub fn require(condition: bool, problem: impl Into<String>) -> CliResult {
     if condition { Ok(()) } else { Err(CliError::new(problem)) }
 }

@@ -14,7 +14,7 @@ const BAR: usize = 50;
 
 /// Returns text, which the caller prints.
 #[derive(Debug)]
-pub(crate) enum Screen {
+pub enum Screen {
     Terminal {
         width: usize,
         has_colors: bool,
@@ -28,7 +28,7 @@ pub(crate) enum Screen {
 }
 
 impl Screen {
-    pub(crate) fn for_stdout() -> Self {
+    pub fn for_stdout() -> Self {
         match terminal_width() {
             Some(width) => {
                 Self::Terminal { width, has_colors: stdout_has_colors(), lines: Vec::new() }
@@ -37,21 +37,17 @@ impl Screen {
         }
     }
 
-    pub(crate) fn terminal(width: usize) -> Self {
+    pub fn terminal(width: usize) -> Self {
         Self::Terminal { width, has_colors: false, lines: Vec::new() }
     }
 
-    pub(crate) fn plain() -> Self {
+    pub fn plain() -> Self {
         Self::Plain { last: BTreeMap::new() }
     }
 
     /// Draws the messages, and `footer` below them. On a terminal the cursor stays above the
     /// footer, so that the next call replaces it.
-    pub(super) fn draw_with_footer(
-        &mut self,
-        messages: &[ProgressMessage],
-        footer: &str,
-    ) -> String {
+    pub fn draw_with_footer(&mut self, messages: &[ProgressMessage], footer: &str) -> String {
         let mut text: String = messages.iter().map(|message| self.draw(message)).collect();
 
         match self {
@@ -82,7 +78,7 @@ impl Screen {
         text
     }
 
-    pub(crate) fn draw(&mut self, message: &ProgressMessage) -> String {
+    pub fn draw(&mut self, message: &ProgressMessage) -> String {
         match (self, message) {
             (Self::Terminal { lines, .. }, ProgressMessage::Text(text)) => {
                 // This line shifts the earlier lines, so they can no longer be redrawn.

@@ -4,9 +4,9 @@
 use anstyle::{AnsiColor, Style};
 use swarm_template::text_width;
 
-pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
-pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
-pub(crate) const ERROR: Style = AnsiColor::Red.on_default();
+pub const GOOD: Style = AnsiColor::Green.on_default();
+pub const WARNING: Style = AnsiColor::Yellow.on_default();
+pub const ERROR: Style = AnsiColor::Red.on_default();
 
 /// Other columns get no color, even if a name in them equals a state.
 const STATE_HEADINGS: [&str; 8] = [
@@ -23,7 +23,7 @@ const STATE_HEADINGS: [&str; 8] = [
 const COLUMN_GAP: &str = "   ";
 
 /// Wraps `text` in the escape codes of `style`. Trailing white space stays outside.
-pub(crate) fn paint(style: Style, text: &str) -> String {
+pub fn paint(style: Style, text: &str) -> String {
     match text.split_at(text.trim_end().len()) {
         ("", _) => text.to_owned(),
         (visible, space) => format!("{style}{visible}{style:#}{space}"),
@@ -32,7 +32,7 @@ pub(crate) fn paint(style: Style, text: &str) -> String {
 
 /// Returns the style for a text that starts with a state, or with a count of replicas such as
 /// `2/3`.
-pub(crate) fn state_style(text: &str) -> Style {
+pub fn state_style(text: &str) -> Style {
     let state = text.split([' ', ',', '\n']).next().unwrap_or_default().to_lowercase();
     match state.split_once('/') {
         // A job is not meant to keep tasks running.
@@ -55,7 +55,7 @@ pub(crate) fn state_style(text: &str) -> Style {
 
 /// Splits an aligned table into cells with their styles. Coloring after the alignment keeps escape
 /// codes out of widths and templates.
-pub(crate) fn style_table(table: &str) -> Vec<(Style, &str)> {
+pub fn style_table(table: &str) -> Vec<(Style, &str)> {
     let header_end = table.find('\n').map_or(table.len(), |end| end + 1);
     let (header, body) = table.split_at(header_end);
     let mut cells = vec![(Style::new(), header)];

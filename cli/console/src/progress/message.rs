@@ -1,7 +1,7 @@
 //! The messages that progress tracking produces and the screen renders.
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ProgressMessage {
+pub enum ProgressMessage {
     /// A status line. It replaces the previous line with the same id.
     Line {
         /// For example `overall progress` or `1/3`.
@@ -15,7 +15,7 @@ pub(crate) enum ProgressMessage {
 }
 
 impl ProgressMessage {
-    pub(super) fn line(id: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn line(id: impl Into<String>, text: impl Into<String>) -> Self {
         Self::Line { id: id.into(), text: text.into(), bar: None }
     }
 }
