@@ -26,6 +26,7 @@
 )]
 
 mod adopt;
+mod adopt_args;
 mod alert;
 mod audit;
 mod backup;

@@ -2,10 +2,9 @@
 //! missing.
 
 use super::hosts::{SwarmHost, SwarmHosts, read};
+use super::options::FindLogin;
 use super::{cluster, secrets};
-use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::service::credentials;
 use crate::wait::require;
 use ipnet::IpNet;
 use serde::Serialize;
@@ -49,9 +48,12 @@ pub(super) async fn copy_objects(hosts: &SwarmHosts, plan: &Plan) -> CliResult<I
 }
 
 /// Returns the operator's login, as `--with-registry-auth` does.
-pub(super) fn registry_auth(cli: &Cli, spec: &ServiceSpec) -> CliResult<Option<RegistryAuth>> {
+pub(super) fn registry_auth(
+    find_login: FindLogin<'_>,
+    spec: &ServiceSpec,
+) -> CliResult<Option<RegistryAuth>> {
     let Some(container) = &spec.task_template.container_spec else { return Ok(None) };
-    credentials::for_image(&container.image, cli)
+    find_login(&container.image)
 }
 
 async fn copy_networks(local: &SwarmHost, planned: &[NetworkCreate]) -> CliResult {

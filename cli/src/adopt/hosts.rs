@@ -17,7 +17,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(clap::Args, Debug, Clone, Default)]
-pub(crate) struct SshFlags {
+pub struct SshFlags {
     /// User on the other hosts: root, or a user with sudo (default: as ssh chooses)
     #[arg(long, value_name = "string")]
     ssh_user: Option<String>,

@@ -1,11 +1,11 @@
 //! Reads Docker's swarm from its local manager and from the engine of each host. Changes nothing.
 
 use super::hosts::{SwarmHost, SwarmHosts, on_each, read};
+use super::options::FindLogin;
 use super::{adoption_journal::Adoption, secrets};
-use crate::cli::{Cli, decode};
+use crate::cli::decode;
 use crate::error::CliResult;
 use crate::output::warn;
-use crate::service::credentials;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -25,7 +25,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_QUERIES_MAX: usize = 8;
 
 #[derive(clap::Args, Debug, Clone, Default)]
-pub(crate) struct ChoiceFlags {
+pub struct ChoiceFlags {
     /// Take the value of a secret from a file (format: SECRET=FILE)
     #[arg(long, value_name = "list", value_parser = parse_pair)]
     secret_file: Vec<(String, String)>,
@@ -49,7 +49,7 @@ fn parse_pair(text: &str) -> Result<(String, String), String> {
 /// The services that have moved cause no blocker, and neither do the nodes that the adoption has
 /// paused.
 pub(super) async fn read_plan(
-    cli: &Cli,
+    find_login: FindLogin<'_>,
     hosts: &SwarmHosts,
     flags: &ChoiceFlags,
     adoption: &Adoption,
@@ -90,7 +90,7 @@ pub(super) async fn read_plan(
 
     let mut logins = BTreeMap::new();
     for image in images {
-        if let Some(login) = credentials::for_image(image, cli)? {
+        if let Some(login) = find_login(image)? {
             logins.insert(image.to_owned(), login);
         }
     }

@@ -14,9 +14,14 @@ mod finish;
 mod helpers;
 mod hosts;
 mod inventory;
+mod options;
 mod report;
 mod secrets;
 mod standalone;
 mod transfer;
 
-pub(crate) use commands::{AdoptArgs, run};
+pub use cluster::ClusterFlags;
+pub use commands::{adopt, finish, plan, undo};
+pub use hosts::SshFlags;
+pub use inventory::ChoiceFlags;
+pub use options::{Consent, FindLogin, MoveOptions, PlanOptions, UndoOptions};

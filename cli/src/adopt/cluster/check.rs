@@ -11,7 +11,7 @@ use swarm_hosts::{Candidate, CheckOptions, CheckedHost, check_hosts};
 use swarm_types::{LocalNodeState, Node, NodeId, Role, Swarm, SwarmInfo};
 
 #[derive(clap::Args, Debug, Clone)]
-pub(crate) struct ClusterFlags {
+pub struct ClusterFlags {
     /// Package to install on the hosts (default: the programs that this command belongs to)
     #[arg(long, value_name = "string")]
     package: Option<PathBuf>,

@@ -10,7 +10,8 @@ mod dissolve;
 mod members;
 
 pub(super) use addresses::NodeAddresses;
-pub(super) use check::{ClusterFlags, check};
+pub use check::ClusterFlags;
+pub(super) use check::check;
 pub(super) use create::ensure;
 pub(super) use dissolve::dissolve;
 pub(super) use members::{ensure_worker, node_ids, read_unlock_key};

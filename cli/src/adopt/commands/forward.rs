@@ -1,40 +1,41 @@
 //! `adopt` and `adopt plan`. Each run plans anew, so the groups that have not moved follow the
 //! changes in Docker.
 
-use super::flags::{MoveFlags, PlanFlags};
 use super::{changes, undo};
 use crate::adopt::adoption_journal::{Adoption, GroupState, Journal, Phase};
 use crate::adopt::hosts::SwarmHosts;
+use crate::adopt::options::{MoveOptions, PlanOptions};
 use crate::adopt::transfer::{Mover, SignalGuard, announce, pause_docker, prepare_group, recover};
 use crate::adopt::{claim, cluster, copy, inventory, report};
-use crate::cli::Cli;
 use crate::error::CliResult;
 use crate::output::warn;
 use swarm_adopt::{Group, Plan, transfer::Side};
 
-pub(super) async fn plan(flags: &PlanFlags, cli: &Cli) -> CliResult {
+/// Prints what the adoption would do, and changes nothing.
+pub async fn plan(options: PlanOptions<'_>) -> CliResult {
     let adoption = Adoption::read()?;
-    let hosts = connect(flags, &adoption).await?;
-    review_plan(flags, &hosts, &adoption, cli).await.map(drop)
+    let hosts = connect(options, &adoption).await?;
+    review_plan(options, &hosts, &adoption).await.map(drop)
 }
 
-pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> CliResult {
+/// Moves every group of services that Docker still runs.
+pub async fn adopt(options: PlanOptions<'_>, moves: MoveOptions) -> CliResult {
     let mut journal = Journal::open()?;
-    let hosts = connect(flags, &journal.adoption).await?;
+    let hosts = connect(options, &journal.adoption).await?;
     journal.adoption.set_hosts(hosts.records());
 
     let signals = SignalGuard::default();
-    let mover = Mover { hosts: &hosts, signals: &signals, timeout: moves.timeout() };
+    let mover = Mover { hosts: &hosts, signals: &signals, timeout: moves.timeout };
     let work = async {
         continue_interrupted_run(mover, &mut journal).await?;
-        let plan = review_plan(flags, &hosts, &journal.adoption, cli).await?;
-        moves.require_consent("Adopt this swarm?").await?;
+        let plan = review_plan(options, &hosts, &journal.adoption).await?;
+        moves.consent.require("Adopt this swarm?").await?;
 
         begin(&hosts, &plan, &mut journal).await?;
-        let ids = ensure_cluster(flags, &hosts, &plan, &mut journal).await?;
+        let ids = ensure_cluster(options, &hosts, &plan, &mut journal).await?;
         for group in &plan.groups {
             if !has_moved(group, &journal.adoption) {
-                let index = prepare_group(mover, &mut journal, group, &ids, cli)
+                let index = prepare_group(mover, &mut journal, group, &ids, options.find_login)
                     .await
                     .map_err(|error| error.context(&group.name))?;
                 mover.move_or_return(&mut journal, index, Side::Swarm).await?;
@@ -53,14 +54,14 @@ pub(super) async fn adopt(flags: &PlanFlags, moves: &MoveFlags, cli: &Cli) -> Cl
     Ok(())
 }
 
-async fn connect(flags: &PlanFlags, adoption: &Adoption) -> CliResult<SwarmHosts> {
+async fn connect(options: PlanOptions<'_>, adoption: &Adoption) -> CliResult<SwarmHosts> {
     match adoption.phase {
         Phase::NotStarted => claim::require_unclaimed().await?,
         Phase::Finishing(_) => return Err(undo::FINISHING.into()),
         Phase::Moving | Phase::Moved | Phase::Dissolving => {}
     }
 
-    SwarmHosts::connect(&flags.ssh, &adoption.hosts).await
+    SwarmHosts::connect(options.ssh, &adoption.hosts).await
 }
 
 /// Precedes the plan and its question, because a service may be down.
@@ -81,16 +82,16 @@ async fn continue_interrupted_run(mover: Mover<'_>, journal: &mut Journal) -> Cl
 
 /// Prints the plan, and fails if it needs the operator.
 async fn review_plan(
-    flags: &PlanFlags,
+    options: PlanOptions<'_>,
     hosts: &SwarmHosts,
     adoption: &Adoption,
-    cli: &Cli,
 ) -> CliResult<Plan> {
     changes::check_parked_services(hosts, adoption).await?;
 
     let moved = adoption.moved_services();
-    let mut plan = inventory::read_plan(cli, hosts, &flags.choices, adoption).await?;
-    let checked = cluster::check(hosts, &flags.cluster).await?;
+    let mut plan =
+        inventory::read_plan(options.find_login, hosts, options.choices, adoption).await?;
+    let checked = cluster::check(hosts, options.cluster).await?;
     plan.remarks.blockers.extend(checked.problems);
 
     for group in plan.groups.iter().filter(|group| has_moved(group, adoption)) {
@@ -138,7 +139,7 @@ async fn begin(hosts: &SwarmHosts, plan: &Plan, journal: &mut Journal) -> CliRes
 
 /// Creates all but the services. Only what this call creates joins the baseline.
 async fn ensure_cluster(
-    flags: &PlanFlags,
+    options: PlanOptions<'_>,
     hosts: &SwarmHosts,
     plan: &Plan,
     journal: &mut Journal,
@@ -149,7 +150,7 @@ async fn ensure_cluster(
         changes::digest_objects(hosts, &journal.adoption).await?
     };
 
-    cluster::ensure(hosts, &flags.cluster).await?;
+    cluster::ensure(hosts, options.cluster).await?;
     announce("Copying the networks, secrets and configs");
     let ids = copy::copy_objects(hosts, plan).await?;
 

@@ -1,12 +1,11 @@
 //! `adopt undo`: moves the groups back, the last one first, and dissolves our cluster.
 
 use super::changes;
-use super::flags::MoveFlags;
 use crate::adopt::adoption_journal::{GroupState, Journal, Phase};
-use crate::adopt::hosts::{SshFlags, SwarmHosts};
+use crate::adopt::hosts::SwarmHosts;
+use crate::adopt::options::UndoOptions;
 use crate::adopt::transfer::{Mover, Orchestrator, SignalGuard, announce, recover};
 use crate::adopt::{claim, cluster, helpers};
-use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
 use crate::output::{print_line, warn};
 use futures_util::future::try_join_all;
@@ -17,20 +16,8 @@ use swarm_types::volumes::VolumeMoveStatus;
 pub(super) const FINISHING: &str =
     "the hosts have begun to leave Docker's swarm: run `swarm adopt finish`";
 
-#[derive(clap::Args, Debug)]
-pub(super) struct UndoArgs {
-    #[command(flatten)]
-    ssh: SshFlags,
-    #[command(flatten)]
-    moves: MoveFlags,
-    /// Give up what was created or changed in Swarm since the adoption, except the data in volumes
-    #[arg(long, boolean_flag())]
-    discard_changes: Option<bool>,
-    #[arg(hide = true)]
-    pub(super) args: Vec<String>,
-}
-
-pub(super) async fn run(args: &UndoArgs) -> CliResult {
+/// Returns everything to Docker's swarm.
+pub async fn undo(options: UndoOptions<'_>) -> CliResult {
     let mut journal = Journal::open()?;
     match journal.adoption.phase {
         Phase::NotStarted => {
@@ -41,19 +28,22 @@ pub(super) async fn run(args: &UndoArgs) -> CliResult {
         Phase::Moving | Phase::Moved | Phase::Dissolving => {}
     }
 
-    let hosts = SwarmHosts::connect(&args.ssh, &journal.adoption.hosts).await?;
+    let hosts = SwarmHosts::connect(options.ssh, &journal.adoption.hosts).await?;
     journal.adoption.set_hosts(hosts.records());
     claim::ensure(hosts.local()).await?;
 
     let has_cluster = !journal.adoption.baseline.is_empty()
         && !matches!(journal.adoption.phase, Phase::Dissolving);
-    let new_services = if has_cluster { review(args, &hosts, &journal).await? } else { Vec::new() };
-    args.moves
-        .require_consent("Return everything to Docker, and dissolve the cluster of Swarm?")
+    let new_services =
+        if has_cluster { review(options, &hosts, &journal).await? } else { Vec::new() };
+    options
+        .moves
+        .consent
+        .require("Return everything to Docker, and dissolve the cluster of Swarm?")
         .await?;
 
     let signals = SignalGuard::default();
-    let mover = Mover { hosts: &hosts, signals: &signals, timeout: args.moves.timeout() };
+    let mover = Mover { hosts: &hosts, signals: &signals, timeout: options.moves.timeout };
     let work = async {
         // A new service may write to the volume of an adopted one.
         let swarm = Orchestrator::new(&hosts, Side::Swarm);
@@ -101,7 +91,11 @@ pub(super) async fn dissolve(hosts: &SwarmHosts, journal: &mut Journal) -> CliRe
 }
 
 /// Prints what will happen, and returns the services that only our cluster has.
-async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliResult<Vec<String>> {
+async fn review(
+    options: UndoOptions<'_>,
+    hosts: &SwarmHosts,
+    journal: &Journal,
+) -> CliResult<Vec<String>> {
     let moves: Vec<VolumeMoveStatus> =
         Orchestrator::new(hosts, Side::Swarm).get(paths::LIST_VOLUME_MOVES).await?;
     if let Some(moving) = moves.iter().find(|moving| !moving.phase.is_terminal()) {
@@ -115,7 +109,7 @@ async fn review(args: &UndoArgs, hosts: &SwarmHosts, journal: &Journal) -> CliRe
     let changes = changes::list_swarm_changes(hosts, &journal.adoption).await?;
     if !changes.lines.is_empty() {
         let list = format!("Docker's swarm lacks these changes:\n  {}", changes.lines.join("\n  "));
-        if args.discard_changes != Some(true) {
+        if !options.discards_changes {
             return Err(format!(
                 "{list}\nPass --discard-changes to give them up. The data in volumes stays."
             )

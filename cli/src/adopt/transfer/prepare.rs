@@ -6,9 +6,9 @@ use super::ports::prepare_ports;
 use super::signals::announce;
 use crate::adopt::adoption_journal::{GroupRecord, GroupState, Journal};
 use crate::adopt::hosts::SwarmHost;
+use crate::adopt::options::FindLogin;
 use crate::adopt::standalone::{self, Direction};
 use crate::adopt::{copy, data};
-use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::wait::{REQUEST_TIMEOUT, within};
@@ -24,7 +24,7 @@ pub(in crate::adopt) async fn prepare_group(
     journal: &mut Journal,
     group: &Group,
     ids: &IdMap,
-    cli: &Cli,
+    find_login: FindLogin<'_>,
 ) -> CliResult<usize> {
     announce(&format!("{}: preparing", group.name));
     let hosts = mover.hosts;
@@ -57,7 +57,7 @@ pub(in crate::adopt) async fn prepare_group(
     prepare_ports(swarm, &services).await?;
 
     for (service, record) in group.services.iter().zip(&mut services) {
-        create_service(mover, service, ids, cli)
+        create_service(mover, service, ids, find_login)
             .await
             .map_err(|error| error.context(&format!("service {}", record.name)))?;
         let created = swarm.require(&record.name).await?;
@@ -71,10 +71,10 @@ async fn create_service(
     mover: Mover<'_>,
     service: &ServicePlan,
     ids: &IdMap,
-    cli: &Cli,
+    find_login: FindLogin<'_>,
 ) -> CliResult {
     let local = mover.hosts.local();
-    let auth = copy::registry_auth(cli, &service.spec)?;
+    let auth = copy::registry_auth(find_login, &service.spec)?;
     let auth = auth.as_ref().map(swarm_types::RegistryAuth::header);
 
     if matches!(service.handover, Handover::StopFirst { .. }) && service.running_tasks > 0 {
