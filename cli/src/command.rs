@@ -1,6 +1,6 @@
 //! Defines the command tree and dispatches a command line to its command.
 
-use crate::adopt_args::{self as adopt, AdoptArgs};
+use crate::adopt::{self, AdoptArgs};
 use crate::alert::{self, AlertCommand};
 use crate::audit::{self, AuditArgs};
 use crate::backup::{self, BackupArgs};

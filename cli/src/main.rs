@@ -17,8 +17,9 @@
 //! # Where to look
 //!
 //! - `swarm_console` prints, and adapts the API's errors, which keep Docker's texts.
-//! - `host/`, `adopt/` and `node/drain.rs` have the procedures that run in the client and stop with
-//!   it: `host add`, `host upgrade`, `host reboot`, `adopt` and `node drain --move-volumes`.
+//! - `host/`, `node/drain.rs` and the crate `swarm_adopt_runner` have the procedures that run in
+//!   the client and stop with it: `host add`, `host upgrade`, `host reboot`,
+//!   `node drain --move-volumes` and `adopt`.
 
 #![cfg_attr(
     test,
@@ -26,7 +27,6 @@
 )]
 
 mod adopt;
-mod adopt_args;
 mod alert;
 mod audit;
 mod backup;

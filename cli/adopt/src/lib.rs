@@ -26,8 +26,8 @@
 //!
 //! # Where to look
 //!
-//! `transfer/steps.rs` orders the move of one group. `cli/src/adopt` reads the inventory, runs the
-//! steps and keeps the journal of the adoption.
+//! `transfer/steps.rs` orders the move of one group. `cli/adopt-runner` reads the inventory, runs
+//! the steps and keeps the journal of the adoption.
 
 mod inventory;
 mod plan;

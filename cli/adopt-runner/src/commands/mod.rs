@@ -1,0 +1,54 @@
+//! Decides from the journal what each command of `adopt` may do.
+
+mod changes;
+mod forward;
+mod undo;
+
+pub use forward::{adopt, plan};
+pub use undo::undo;
+
+use super::adoption_journal::{Journal, Phase};
+use super::hosts::{SshFlags, SwarmHosts};
+use super::options::{Consent, NOT_CONFIRMED};
+use super::{claim, finish};
+use swarm_client::Client;
+use swarm_console::error::CliResult;
+
+/// Ends Docker's swarm for good. Returns a client of the agent on this host.
+pub async fn finish_adoption(ssh: &SshFlags, consent: Consent) -> CliResult<Client> {
+    let mut journal = Journal::open()?;
+    let (hosts, record) = match &journal.adoption.phase {
+        Phase::NotStarted => {
+            claim::require_unclaimed().await?;
+            return Err("no adoption is in progress on this host".into());
+        }
+        Phase::Moving | Phase::Dissolving => {
+            return Err("not everything has moved: run `swarm adopt` first".into());
+        }
+        // An interrupted run continues, and some hosts may have left Docker's swarm.
+        Phase::Finishing(record) => {
+            (SwarmHosts::reconnect(ssh, &journal.adoption.hosts).await?, record.clone())
+        }
+        Phase::Moved => {
+            let hosts = SwarmHosts::connect(ssh, &journal.adoption.hosts).await?;
+            changes::check_parked_services(&hosts, &journal.adoption).await?;
+            let moved = journal.adoption.moved_services().iter().map(ToString::to_string).collect();
+            let record = finish::check(&hosts, &moved).await?;
+            if consent == Consent::Ask && !finish::confirm()? {
+                return Err(NOT_CONFIRMED.into());
+            }
+
+            journal.commit(|adoption| {
+                adoption.hosts = hosts.records();
+                adoption.phase = Phase::Finishing(record.clone());
+            })?;
+            (hosts, record)
+        }
+    };
+
+    finish::run(&hosts, &record).await?;
+    crate::report::print_file_changes(&journal.adoption.file_changes)?;
+    journal.delete()?;
+
+    Ok(hosts.local().agent.clone())
+}
