@@ -55,8 +55,7 @@ case ${1:-} in
 	# The directory may be a mount point.
 	[ ! -d /var/lib/swarm ] || find /var/lib/swarm/ -mindepth 1 -delete
 	mountpoint -q /var/lib/swarm || rm -rf /var/lib/swarm
-	rm -f /etc/swarm/agent.toml /etc/systemd/system/*.wants/swarm-backup.timer
-	rm -f /etc/systemd/system/swarm-backup.timer /etc/systemd/system/swarm-backup.service
+	rm -f /etc/swarm/agent.toml
 	[ ! -d /etc/swarm ] || rmdir --ignore-fail-on-non-empty /etc/swarm
 	;;
 *) fail "usage: install.sh [--remove | --purge]" ;;

@@ -50,7 +50,7 @@ require_group() {
 		require_python ensurepip:python3-venv
 		;;
 	systemd)
-		require debootstrap systemd-nspawn:systemd-container dpkg-scanpackages:dpkg-dev ssh:openssh-client age jq
+		require debootstrap systemd-nspawn:systemd-container dpkg-scanpackages:dpkg-dev ssh:openssh-client jq
 		;;
 	emulator)
 		require qemu-system-x86_64:qemu-system-x86 mkfs.ext4:e2fsprogs

@@ -44,17 +44,6 @@ check_units() {
 	expect "the node is ready after a kill of the manager" is_ready
 	run_documented upgrade.md 'systemctl restart'
 	expect "the node is ready after a restart of the manager" is_ready
-	age-keygen 2>/dev/null | age-keygen -y >"$root/etc/swarm/backup-recipients"
-	# The upgrade of a host with the backup timer of 0.2 leaves this link without its unit.
-	inside sh -ec 'mkdir -p /etc/systemd/system/timers.target.wants
-		ln -sf /usr/lib/systemd/system/swarm-backup.timer /etc/systemd/system/timers.target.wants/
-		/usr/lib/swarm/lifecycle.sh start'
-	expect "the backup timer of 0.2 continues" inside systemctl is-active swarm-backup.timer
-	expect "the node is ready after the upgrade" is_ready
-	inside systemctl start --no-block swarm-backup.service
-	expect "the backup unit saves a file" inside sh -c 'ls /var/backups/swarm/swarm-*.backup'
-	inside systemctl --quiet disable --now swarm-backup.timer swarm-backup.service
-	rm "$root/etc/swarm/backup-recipients" "$root"/etc/systemd/system/swarm-backup.*
 	inside docker --host unix:///run/swarm/swarm.sock run --detach --name short --network shared web >/dev/null
 	inside systemctl stop swarm-agent.socket
 	inside timeout 14 sh -ec 'docker volume ls; docker rm --force short' >/dev/null

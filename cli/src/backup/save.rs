@@ -22,8 +22,6 @@ use tokio::time::timeout;
 
 /// Compression and encryption yield the CPU to the manager and to the tasks.
 const NICENESS: i32 = 10;
-const SCHEDULE_ADVICE: &str =
-    "for backups on a schedule, run `swarm backup enable file:///DIRECTORY --key-file FILE` once";
 /// Much longer than an election. A backup fails if the daemon sends nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,18 +29,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct SaveArgs {
     #[command(flatten)]
     encryption: EncryptionFlags,
-    // The scripts of release 0.2 get an error that names the replacement of these two.
-    #[arg(long, hide = true)]
-    keep: Option<String>,
-    #[arg(long, hide = true)]
-    every: Option<String>,
     #[arg(hide = true)]
     args: Vec<String>,
 }
 
 impl SaveArgs {
     pub(super) fn has_flags(&self) -> bool {
-        self.keep.is_some() || self.every.is_some() || self.encryption != EncryptionFlags::default()
+        self.encryption != EncryptionFlags::default()
     }
 }
 
@@ -51,13 +44,6 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
     if is_target_url(target) {
         return Err(CliError::new(format!(
             "{target} is not a file: run `swarm backup enable {target} --key-file FILE`"
-        )));
-    }
-
-    // A supervisor restarts this command, so one file for each start could fill the disk.
-    if args.every.is_some() {
-        return Err(CliError::new(format!(
-            "--every was removed, and nothing was saved: {SCHEDULE_ADVICE}"
         )));
     }
 
@@ -76,13 +62,6 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
             "WARNING: The backup is complete, but the swarm could not record its time for the \
              metrics: {error}"
         ));
-    }
-
-    // The errors of a cron job often reach no reader, so it still gets its backup.
-    if args.keep.is_some() {
-        return Err(CliError::new(format!(
-            "--keep was removed, and the old files stay: {SCHEDULE_ADVICE}"
-        )));
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use swarm_types::backups::TRAILER;
 use tempfile::TempDir;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 const DAMAGED: &str = "damaged or incomplete";
 
 /// A fake daemon, and a working directory with `identity`, `recipients` and the empty directory
@@ -78,7 +79,7 @@ impl Fixture {
 
 /// Returns a stream whose state compresses to about eight bytes per word.
 fn build_stream(words: u64) -> String {
-    let header = json!({"Format": 1, "Version": "0.1.0", "CreatedAt": "2024-01-01T00:00:00Z", "ClusterID": id('k'), "Index": 9,
+    let header = json!({"Format": 1, "Version": VERSION, "CreatedAt": "2024-01-01T00:00:00Z", "ClusterID": id('k'), "Index": 9,
         "Nodes": 1, "Services": 2, "Tasks": 3, "Networks": 4, "Secrets": 5, "Configs": 6});
     let state: Vec<String> =
         (0..words).map(|word| word.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string()).collect();
@@ -118,14 +119,14 @@ fn only_a_saved_backup_is_recorded_and_a_failure_to_record_is_a_warning() {
         (truncated.run("backup --recipients-file recipients file").code, is_recorded(&truncated)),
         (1, false)
     );
-    let older = Fixture::new(FakeDaemon::new(|request| {
+    let unrecorded = Fixture::new(FakeDaemon::new(|request| {
         (request.route == "POST /swarm/backup").then(|| (200, build_stream(1)))
     }));
-    let run = older.run("backup --recipients-file recipients file");
+    let run = unrecorded.run("backup --recipients-file recipients file");
     assert!(
         run.code == 0
             && run.err.starts_with("WARNING: The backup is complete")
-            && is_recorded(&older),
+            && is_recorded(&unrecorded),
         "{run:?}"
     );
 }
@@ -154,10 +155,6 @@ fn invalid_arguments_send_no_request() {
     fixture.assert_error("backup --passphrase-file empty file", "the passphrase is empty");
     fixture.assert_error("backup --recipients-file empty file", "no public key");
     fixture.assert_error("backup --recipients-file identity file", "not an age public key");
-    fixture.assert_error(
-        "backup --recipients-file recipients --every 24h out",
-        "swarm backup enable file:",
-    );
     fixture.assert_error("backup --recipients-file recipients pipe", "not a regular file");
     fixture.assert_error("backup --recipients-file recipients prod.key", "holds a key");
     fixture.assert_error("backup --recipients-file recipients identity", "holds a key");
@@ -194,7 +191,7 @@ fn a_failed_backup_changes_no_file() {
 
 #[test]
 #[ignore = "needs age and zstd"]
-fn a_cron_job_with_keep_gets_its_file_and_an_error_and_removes_only_stale_partial_files() {
+fn a_backup_into_a_directory_removes_only_stale_partial_files() {
     let fixture = Fixture::with_responses(vec![(200, build_stream(1))]);
     let old = format!("swarm-{}-20200101T000000.000000Z.backup", id('k'));
     let partial = ".swarm-backup-active.partial";
@@ -202,9 +199,9 @@ fn a_cron_job_with_keep_gets_its_file_and_an_error_and_removes_only_stale_partia
     let active = File::open(fixture.path("out").join(partial)).unwrap();
     rustix::fs::flock(&active, rustix::fs::FlockOperation::LockExclusive).unwrap();
 
-    let run = fixture.run("backup --recipients-file recipients --keep 1 out");
+    let run = fixture.run("backup --recipients-file recipients out");
 
-    assert!(run.code == 1 && run.err.contains("swarm backup enable file:"), "{}", run.err);
+    assert_eq!(run.code, 0, "{}", run.err);
     let new = run.out.strip_prefix("Saved the swarm to out/").unwrap().trim_end_matches(".\n");
     assert_eq!(fixture.run_shell("LC_ALL=C ls -A out"), format!("{partial}\n{old}\n{new}\n"));
 }
@@ -215,7 +212,7 @@ fn inspect_needs_no_daemon() {
     let fixture = Fixture::new(cluster::daemon());
     fixture.encode_file(&build_stream(20_000));
     let expected = format!(
-        "Cluster:   {}\nCreated:   2024-01-01T00:00:00Z\nVersion:   0.1.0\nNodes:     1\nServices:  2\nTasks:     3\nNetworks:  4\n\
+        "Cluster:   {}\nCreated:   2024-01-01T00:00:00Z\nVersion:   {VERSION}\nNodes:     1\nServices:  2\nTasks:     3\nNetworks:  4\n\
          Secrets:   5\nConfigs:   6\nIntegrity: ok\n",
         id('k')
     );
@@ -292,7 +289,7 @@ fn an_invalid_file_gives_one_error_and_sends_no_request() {
     assert_rejected(&[&valid[..], b"x"].concat(), DAMAGED);
     assert_rejected(&fixture.encode_file(build_stream(1).trim_end()), DAMAGED);
     assert_rejected(
-        &fixture.encode_file(&build_stream(1).replace("0.1.0", "999.0.0")),
+        &fixture.encode_file(&build_stream(1).replace(VERSION, "999.0.0")),
         "newer version",
     );
     assert_rejected(&fixture.encode_file("text\n"), "not a backup");
