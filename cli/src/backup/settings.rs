@@ -78,7 +78,7 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
              this file uses it."
         ));
     }
-    let BackupSettingsStatus { url, next_run_at, min_age, deleted_data, .. } = response?;
+    let BackupSettingsStatus { url, next_run_at, deleted_data, .. } = response?;
 
     if is_new_key {
         print_line(&format!(
@@ -93,13 +93,6 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         );
     }
     warn_of_deleted_data(deleted_data);
-    if request.min_age.is_some() && min_age.is_none() {
-        return Err(
-            "the backups are enabled, but the leader does not know --min-age: upgrade all \
-             managers, and repeat the command"
-                .into(),
-        );
-    }
 
     let next =
         next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));

@@ -153,12 +153,11 @@ impl Cluster {
 }
 
 fn explain_first_error(url: &ClusterUrl, error: ClientError) -> CliError {
-    match error.status().map(|status| status.as_u16()) {
+    match error.status() {
         None => CliError::new(format!(
             "could not verify the cluster at {url}: {error}\nWithout --ui-host, a cluster listens \
              on port 2376, and needs --ca-file with the output of `swarm sso ca`."
         )),
-        Some(401 | 404) => format!("{url} has no single sign-on, which needs release 0.3").into(),
         Some(_) => error.into(),
     }
 }

@@ -212,8 +212,8 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
     }
 }
 
-/// A manager of Docker or of 0.1 ignores `--encrypt`, and applies the other flags. Call this last,
-/// so that the operator still gets a new unlock key.
+/// A manager of Docker ignores `--encrypt`, and applies the other flags. Call this last, so that
+/// the operator still gets a new unlock key.
 async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
     if flags.encrypt != Some(true) {
         return Ok(());
@@ -221,9 +221,7 @@ async fn confirm_encryption(flags: &SpecFlags, cli: &Cli) -> CliResult {
 
     let swarm: Swarm = cli.api.get("/swarm").await?;
     if swarm.spec.encrypt_data_path != Some(true) {
-        return Err("encryption stays off; upgrade all nodes to release 0.2 or later, and run \
-                    `swarm update --encrypt=on`"
-            .into());
+        return Err("encryption stays off, because Docker's swarm has no --encrypt".into());
     }
     Ok(())
 }

@@ -165,8 +165,7 @@ fn needs_resume(user: &User) -> bool {
 }
 
 async fn warn_of_suspended_providers(cli: &Cli) -> CliResult {
-    // A manager of 0.2 has no single sign-on.
-    let Some(listing) = cli.api.find::<SsoListing>(paths::LIST_SSO).await? else { return Ok(()) };
+    let listing: SsoListing = cli.api.get(paths::LIST_SSO).await?;
     let suspended: Vec<_> =
         listing.providers.iter().filter(|provider| provider.suspended).collect();
     if suspended.is_empty() {

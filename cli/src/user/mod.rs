@@ -253,11 +253,11 @@ async fn remove(names: &[String], cli: &Cli) -> CliResult {
         }
     }
 
-    // A removal may be urgent, so it never depends on this request. Release 0.2 has no rules.
-    match cli.api.find::<SsoListing>(paths::LIST_SSO).await {
+    // A removal may be urgent, so it never depends on this request.
+    match cli.api.get::<SsoListing>(paths::LIST_SSO).await {
         Ok(listing) => {
             let authors: Vec<_> = removed.iter().map(|user| user.id).collect();
-            let rules = listing.iter().flat_map(|listing| &listing.rules);
+            let rules = listing.rules.iter();
             for warning in rules.filter_map(|status| describe_stopping_rule(status, &authors)) {
                 warn(&format!("WARNING: {warning}"));
             }

@@ -55,11 +55,6 @@ pub(super) async fn adopt(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) 
 }
 
 fn print_warnings(response: &str) -> CliResult {
-    // A manager of 0.2.0 sends no body.
-    if response.is_empty() {
-        return Ok(());
-    }
-
     let VolumeWarnings { warnings } = serde_json::from_str(response)
         .map_err(|error| format!("could not read the response: {error}"))?;
     for warning in warnings {

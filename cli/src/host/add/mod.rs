@@ -170,17 +170,7 @@ async fn create_swarm(
     ensure_ready_with_labels(host.agent(), node_id, &plan.missing_labels).await?;
     progress.set(host.name(), "ready as a manager");
 
-    let target = TargetSwarm::of_manager(host).await?;
-    // A host that already has 0.1 ignores the request, and would send plain text.
-    if is_encrypted && target.swarm.spec.encrypt_data_path != Some(true) {
-        return Err(host
-            .error(
-                "its release has created the swarm without encryption; upgrade it, and run \
-                 `swarm update --encrypt=on`",
-            )
-            .into());
-    }
-    Ok(target)
+    TargetSwarm::of_manager(host).await
 }
 
 async fn join(plan: &HostPlan, target: &TargetSwarm, progress: &Progress) -> CliResult {

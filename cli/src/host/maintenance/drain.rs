@@ -22,8 +22,7 @@ use swarm_types::{
 struct PreviewPage {
     total: usize,
     rows: Vec<TaskMove>,
-    /// A manager of 0.1 sends none.
-    warnings: Option<Vec<DrainWarning>>,
+    warnings: Vec<DrainWarning>,
     #[serde(default)]
     staying_tasks: Vec<TaskId>,
 }
@@ -41,9 +40,6 @@ pub(super) async fn check_drain(
     cli: &Cli,
 ) -> CliResult<Vec<String>> {
     let PreviewPage { rows, warnings, .. } = read_preview(member, policy, cli).await?;
-    let Some(warnings) = warnings else {
-        return Err("the manager runs release 0.1; upgrade the hosts to release 0.2 first".into());
-    };
 
     let policy = DrainPolicy { is_down: member.state == NodeState::Down, ..policy };
     let effects = DrainEffects::of(&rows, &warnings, policy);

@@ -9,9 +9,8 @@ use serde::Deserialize;
 use std::time::Duration;
 use swarm_hosts::maintenance::{DrainPolicy, Member, RebootRecord};
 
-/// A manager of 0.2.0 sends neither field, and has no members.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct QuorumPreview {
     quorum_refusal: String,
     stops_primary: bool,

@@ -1,8 +1,8 @@
 //! Takes the manager's answer to whether the tasks of a service may exit with 0.
 //!
 //! The rule is `clean_exit.rs` of the crate `health`. This file guesses only where that answer is
-//! missing: in Docker's swarm, with a manager of 0.2.0, and behind a proxy that permits only
-//! Docker's paths. A change of the rule needs no change here.
+//! missing: in Docker's swarm, and behind a proxy that permits only Docker's paths. A change of
+//! the rule needs no change here.
 
 use swarm_types::{
     RestartCondition, Service, Task, TaskState, UpdateState, deploy::ServiceObstacles,

@@ -10,7 +10,7 @@ use swarm_types::deploy::ServiceObstacles;
 /// Covers the recovery of a database and its first health check.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Returns `None` on Docker Swarm, on 0.1, and behind a proxy that permits only Docker's paths.
+/// Returns `None` on Docker Swarm, and behind a proxy that permits only Docker's paths.
 pub(crate) async fn read_obstacles(
     service: &str,
     cli: &Cli,
