@@ -18,6 +18,8 @@ pub struct HostFacts {
     pub hostname: String,
     pub has_systemd: bool,
     pub installation: Option<PackageFormat>,
+    /// The version of the installed agent.
+    pub version: Option<String>,
     /// `None` if dockerd does not respond.
     pub engine: Option<EngineFacts>,
     /// `None` if no agent responds.
@@ -150,6 +152,7 @@ pub(crate) fn parse_facts(output: &str, client_time: RangeInclusive<i64>) -> Hos
             ("architecture", name) => facts.architecture = name.into(),
             ("distribution", id) => facts.distribution = id.into(),
             ("program", name) => drop(facts.programs.insert(name.into())),
+            ("version", version) => facts.version = Some(version.into()),
             ("systemd", _) => facts.has_systemd = true,
             ("engine-socket", _) => facts.has_engine_socket = true,
             ("agent-socket", _) => facts.has_agent_socket = true,

@@ -1,12 +1,21 @@
 //! Decides from its facts whether a host can become a node.
 
 use crate::facts::{EngineFacts, HostFacts};
+use crate::maintenance::require_peer_version;
 use swarm_engine_settings::require_supported_engine;
 
 /// Two hosts then differ by at most a minute, which the managers tolerate.
 const CLOCK_OFFSET_SECONDS_MAX: u64 = 30;
 
 pub(crate) fn find_problems(facts: &HostFacts, beside_docker_swarm: bool) -> Vec<String> {
+    // A host whose agent runs keeps its programs, and any other gets the package.
+    if facts.agent.is_some()
+        && let Some(version) = &facts.version
+        && let Err(refusal) = require_peer_version("it", version)
+    {
+        return vec![refusal.to_string()];
+    }
+
     if facts.membership().is_some() {
         return Vec::new();
     }
@@ -80,6 +89,7 @@ fn find_installation_problems(facts: &HostFacts) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::facts::parse_facts;
+    use swarm_types::{LocalNodeState, Release, SwarmInfo};
 
     fn problems(facts: &str) -> String {
         find_problems(&parse_facts(&facts.replace(' ', "\n"), 1000..=1100), false).join("\n")
@@ -117,6 +127,21 @@ mod tests {
             problems("systemd= program=apt-get membership=")
                 .starts_with("it is a member of a swarm")
         );
+    }
+
+    #[test]
+    fn an_agent_before_the_oldest_peer_is_refused_in_a_swarm_and_outside() {
+        let problems_of = |version: &str, local_node_state| {
+            let mut facts = parse_facts(&format!("version={version}"), 0..=0);
+            facts.agent = Some(SwarmInfo { local_node_state, ..SwarmInfo::default() });
+            find_problems(&facts, false).join("\n")
+        };
+        let advice = format!("upgrade to {} first", Release::OLDEST_PEER);
+
+        for state in [LocalNodeState::Inactive, LocalNodeState::Active] {
+            assert!(problems_of("0.0.9", state).contains(&advice));
+            assert_eq!(problems_of(env!("CARGO_PKG_VERSION"), state), "");
+        }
     }
 
     #[test]

@@ -12,4 +12,4 @@ pub use members::{
     sort_members,
 };
 pub use reboot::{RebootRecord, check_other_reboots};
-pub use versions::{HostVersion, VersionError, plan_upgrade};
+pub use versions::{HostVersion, VersionError, plan_upgrade, require_peer_version};

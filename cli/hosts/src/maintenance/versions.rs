@@ -2,6 +2,7 @@
 
 use super::members::RoleOrder;
 use semver::Version;
+use swarm_types::Release;
 
 #[derive(Debug, Clone)]
 pub struct HostVersion {
@@ -17,6 +18,12 @@ pub enum VersionError {
     #[error("{name} has the invalid version {version:?}")]
     Invalid { name: String, version: String },
     #[error(
+        "{name} has version {version}, but this command needs release {oldest} or later; upgrade \
+         to {oldest} first, with the `swarm` of that release",
+        oldest = Release::OLDEST_PEER
+    )]
+    TooOld { name: String, version: String },
+    #[error(
         "{name} runs {version}, and a swarm may mix only two consecutive minor releases; install \
          the releases in between first"
     )]
@@ -25,6 +32,19 @@ pub enum VersionError {
     Downgrade { name: String, version: Version },
     #[error("worker {worker} would run a newer release than manager {manager}; name both hosts")]
     WorkerAhead { worker: String, manager: String },
+}
+
+/// Refuses the programs of a release that this one cannot work with.
+pub fn require_peer_version(name: &str, version: &str) -> Result<(), VersionError> {
+    let (name, version) = (name.to_owned(), version.to_owned());
+
+    match Release::of_version(&version) {
+        None => Err(VersionError::Invalid { name, version }),
+        Some(release) if release < Release::OLDEST_PEER => {
+            Err(VersionError::TooOld { name, version })
+        }
+        Some(_) => Ok(()),
+    }
 }
 
 /// Returns the order in which the selected hosts get the version `package`.
@@ -72,6 +92,8 @@ pub fn plan_upgrade(
 }
 
 fn parse_version(name: &str, version: &str) -> Result<Version, VersionError> {
+    require_peer_version(name, version)?;
+
     Version::parse(version)
         .map_err(|_| VersionError::Invalid { name: name.to_owned(), version: version.to_owned() })
 }
@@ -111,21 +133,37 @@ mod tests {
     #[test]
     fn versions_decide_the_order_or_the_refusal() {
         for (versions, package, allow_downgrade, expected) in [
-            ("0.1.0 0.1.0", "0.1.0", false, "ManagersFirst"),
-            ("0.2.0-rc.1 0.1.3", "0.2.0", false, "ManagersFirst"),
-            ("0.9.0 !0.9.0", "1.0.0", false, "ManagersFirst"),
-            ("!0.1.0 0.1.0", "0.1.1", false, "ManagersFirst"),
-            ("0.2.0 !0.1.0", "0.3.0", false, "Gap"),
-            ("0.3.0", "0.1.0", true, "Gap"),
-            ("0.9.0", "1.1.0", false, "Gap"),
-            ("0.1.10", "0.1.9", false, "Downgrade"),
-            ("0.2.0 0.1.0", "0.1.0", true, "WorkersFirst"),
-            ("!0.1.0 0.1.0", "0.2.0", false, "WorkerAhead"),
-            ("0.2.0 !0.2.0", "0.1.0", true, "WorkerAhead"),
-            ("new", "0.1.0", false, "Invalid"),
+            ("7.1.0 7.1.0", "7.1.0", false, "ManagersFirst"),
+            ("7.2.0-rc.1 7.1.3", "7.2.0", false, "ManagersFirst"),
+            ("7.9.0 !7.9.0", "8.0.0", false, "ManagersFirst"),
+            ("!7.1.0 7.1.0", "7.1.1", false, "ManagersFirst"),
+            ("7.2.0 !7.1.0", "7.3.0", false, "Gap"),
+            ("7.3.0", "7.1.0", true, "Gap"),
+            ("7.9.0", "8.1.0", false, "Gap"),
+            ("7.1.10", "7.1.9", false, "Downgrade"),
+            ("7.2.0 7.1.0", "7.1.0", true, "WorkersFirst"),
+            ("!7.1.0 7.1.0", "7.2.0", false, "WorkerAhead"),
+            ("7.2.0 !7.2.0", "7.1.0", true, "WorkerAhead"),
+            ("new", "7.1.0", false, "Invalid"),
         ] {
             let result = plan(versions, package, allow_downgrade);
             assert!(result.contains(expected), "{versions} to {package}: {result}");
         }
+    }
+
+    #[test]
+    fn a_release_before_the_oldest_peer_is_refused_on_any_host_and_as_the_package() {
+        let oldest = format!("{}.0", Release::OLDEST_PEER);
+        let mut earlier = Version::parse(&oldest).unwrap();
+        earlier.minor -= 1;
+
+        let selected = plan(&earlier.to_string(), &oldest, false);
+        let unselected = plan(&format!("{oldest} !{earlier}"), &oldest, false);
+        let package = plan(&oldest, &earlier.to_string(), true);
+
+        assert!(selected.contains(r#"TooOld { name: "h0""#), "{selected}");
+        assert!(unselected.contains(r#"TooOld { name: "h1""#), "{unselected}");
+        assert!(package.contains(r#"TooOld { name: "the package""#), "{package}");
+        assert_eq!(plan(&oldest, &oldest, false), "Ok(ManagersFirst)");
     }
 }

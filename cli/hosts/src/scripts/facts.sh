@@ -13,6 +13,7 @@ echo "identity=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/n
 for program in apt-get dnf docker dockerd iptables nft swarm-agent; do
 	! has $program || echo "program=$program"
 done
+! has swarm-agent || ! version=$(swarm-agent --version 2>/dev/null) || echo "version=${version##* }"
 [ ! -d /run/systemd/system ] || echo systemd=
 [ ! -S /var/run/docker.sock ] || echo engine-socket=
 [ ! -S /run/swarm/swarm.sock ] || echo agent-socket=

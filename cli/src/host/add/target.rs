@@ -5,11 +5,12 @@ use crate::error::CliResult;
 use crate::wait::within;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
+use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
 use swarm_client::{DEFAULT_SOCKET, Endpoint, paths};
 use swarm_files::beneath::input_status;
-use swarm_hosts::{Host, HostFacts};
+use swarm_hosts::{Host, HostFacts, maintenance::require_peer_version, observe_system};
 use swarm_types::{JoinTokens, Node, Reachability, Swarm};
 
 /// Covers a login and an election.
@@ -63,9 +64,19 @@ impl TargetSwarm {
             if is_ours { Self::read(api, &source).await.map(Some) } else { Ok(None) }
         };
         let advice = "Select a manager with --context, or ignore the current context with --new.";
-        within(READ_TIMEOUT, read).await.map_err(|error| {
-            format!("could not read the swarm of {source}: {error}\n{advice}").into()
-        })
+        let target = within(READ_TIMEOUT, read)
+            .await
+            .map_err(|error| format!("could not read the swarm of {source}: {error}\n{advice}"))?;
+
+        // A host of the command line has its version checked with its other facts.
+        if let Some(target) = &target
+            && context_host.is_none()
+            && let Some(version) = observe_version(&target.api, &endpoint).await
+        {
+            require_peer_version(&format!("the manager of {source}"), &version)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(target)
     }
 
     pub(super) async fn of_manager(host: &Host) -> CliResult<Self> {
@@ -97,6 +108,24 @@ impl TargetSwarm {
             .filter_map(|manager| manager.addr.parse().ok())
             .collect()
     }
+}
+
+/// Returns the version of the manager behind `endpoint`. The socket of an agent reports only that
+/// of its engine, so the host has to tell. Without a login as root, only the join can refuse.
+async fn observe_version(api: &Api, endpoint: &str) -> Option<String> {
+    let host = match endpoint.strip_suffix(DEFAULT_SOCKET) {
+        // This program belongs to the package of the local manager.
+        Some("unix://") => return None,
+        Some(url) => Host::connect_all(&[url.parse().ok()?]).await.pop()?.ok()?,
+        None => {
+            let response: Value = api.get("/version").await.ok()?;
+            let components = response["Components"].as_array()?;
+            let ours = components.iter().find(|component| component["Name"] == "Swarm")?;
+            return ours["Version"].as_str().map(str::to_owned);
+        }
+    };
+
+    observe_system(&host).await.ok()?.version
 }
 
 /// The package starts an idle agent on the operator's machine too, whose socket most users may not
