@@ -1,9 +1,9 @@
 #!/bin/sh
-# Builds release binaries and runs the benchmarks against Docker Swarm, Nomad, etcd and earlier builds.
+# Builds release binaries and runs the benchmarks against Docker Swarm, Nomad and etcd.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR (outage, failover), SWARM_RELEASE_BASELINE_DIR (idle), SWARM_CURVE_BASELINE_DIR, SWARM_PRIMARY_BASELINE_DIR and
-# SWARM_PROXY_BASELINE_DIR (distance, proxy) name the finished programs of an earlier build. An empty value leaves that build out.
+# SWARM_BASELINE_DIR names a folder with the finished programs of another build. The rows outage, failover, idle, curve, distance and
+# proxy then measure both builds in turn.
 # MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 
@@ -43,58 +43,11 @@ case " $* " in *" hosts "*)
 	;;
 esac
 
+case " $* " in *" primary "*) sh examples/images.sh --make etcd patroni haproxy ;; esac
 case " $* " in *" volume-backup "* | *" large-volume "* | *" backup-memory "*) sh scripts/fetch.sh restic moto ;; esac
 
 sh scripts/web.sh
 cargo build --release --locked --workspace
-
-# usage: build_baseline COMMIT CARGO_ARGUMENT... Builds a commit once, with the same profile as this tree. Sets $programs to its directory.
-build_baseline() {
-	tree=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/baseline-$1
-	programs=$tree/target/release
-	[ ! -e "$tree/complete" ] || return 0
-	mkdir -p "$tree"
-	git archive "$1" | tar -x -C "$tree"
-	shift
-	# The hollow nodes know this message by its new name.
-	grep -rl --include='*.rs' --exclude-dir=target StatusesTaken "$tree" | xargs -r sed -i 's/StatusesTaken/StatusesAcked/g'
-	CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-		cargo build --release --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target" "$@"
-	touch "$tree/complete"
-}
-
-case " $* " in "  " | *" outage "* | *" failover "*)
-	if [ -z "${SWARM_BASELINE_DIR+set}" ]; then
-		build_baseline 4b4095efd9cbe2822519725fef266bc5b18feeae --workspace --bin swarm-agent --bin swarm-manager
-		export SWARM_BASELINE_DIR="$programs"
-	fi
-	;;
-esac
-
-case " $* " in "  " | *" idle "*)
-	if [ -z "${SWARM_RELEASE_BASELINE_DIR+set}" ]; then
-		build_baseline f2ba2456400b6aaee01340abc4057f18bd710e6e --workspace --bin swarm-agent --bin swarm-manager
-		export SWARM_RELEASE_BASELINE_DIR="$programs"
-	fi
-	;;
-esac
-
-case " $* " in *" curve "*)
-	if [ -z "${SWARM_CURVE_BASELINE_DIR+set}" ]; then
-		build_baseline 24a10816b80410b7b09acc3fff8f4241ed0793f9 --package swarm-manager
-		export SWARM_CURVE_BASELINE_DIR="$programs"
-	fi
-	;;
-esac
-
-case " $* " in *" primary "*)
-	sh examples/images.sh --make etcd patroni haproxy
-	if [ -z "${SWARM_PRIMARY_BASELINE_DIR+set}" ]; then
-		build_baseline f7d56c45520af4ba77266e6733203d7807639411 --workspace --bin swarm-agent --bin swarm-manager
-		export SWARM_PRIMARY_BASELINE_DIR="$programs"
-	fi
-	;;
-esac
 
 # Each hollow node needs file descriptors on both ends of its connection.
 ulimit -n "$(ulimit -H -n)"

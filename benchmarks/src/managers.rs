@@ -233,8 +233,7 @@ impl Drop for Manager {
 }
 
 fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
-    // The manager gets its own session, as when an agent starts it. A baseline build uses glibc's
-    // allocator, with the setting of its agent.
+    // The manager gets its own session, as when an agent starts it.
     let mut command = Command::new("setsid");
     command
         .arg(program)
@@ -246,7 +245,6 @@ fn spawn(program: &Path, dir: &Path, arguments: &[String]) -> Result<Child> {
         .arg(dir.join("manager.sock"))
         .args(["--log-level", "warn"])
         .args(arguments)
-        .env("GLIBC_TUNABLES", "glibc.malloc.tcache_count=200")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(File::create(dir.join("log"))?);

@@ -11,7 +11,7 @@ pub struct Measurement {
     pub docker: Option<String>,
     pub etcd: Option<String>,
     pub nomad: Option<String>,
-    /// The figure of an earlier build of this project.
+    /// The figure of another build of this project, or of a peer without a column.
     pub baseline: Option<String>,
     pub ours: String,
     /// Our figure relative to the others.

@@ -28,11 +28,10 @@ const TASKS_PER_NODE: usize = 30;
 /// The time of one build varies by a third between runs, so the curve compares the medians of this
 /// many.
 const ROUNDS: usize = 3;
+/// A figure may exceed that of a baseline by this variation.
+const BASELINE_RATIO_MAX: f64 = 4.0 / 3.0;
 const RUNNING_MAX: Duration = Duration::from_secs(30);
 const RSS_MAX: u64 = 300_000_000;
-/// Names a directory with the `swarm-manager` of another build. The curve measures both builds in
-/// turn.
-const BASELINE_VARIABLE: &str = "SWARM_CURVE_BASELINE_DIR";
 
 fn run(_options: Options) -> Result<Vec<Measurement>> {
     Ok(lines(&measure(&swarm_testkit::bin_dir()?, TARGET)?))
@@ -47,7 +46,7 @@ fn run_largest(_options: Options) -> Result<Vec<Measurement>> {
 
 fn run_curve(options: Options) -> Result<Vec<Measurement>> {
     let bin_dir = swarm_testkit::bin_dir()?;
-    let baseline_dir = baseline::find_programs(BASELINE_VARIABLE);
+    let baseline_dir = baseline::find_programs();
     let scenario =
         |nodes| Scenario { nodes, tasks: nodes * TASKS_PER_NODE, kind: NodeKind::SessionOnly };
     let [mut small, mut medium, mut large, mut old_medium, mut old_large] =
@@ -59,11 +58,8 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
             [(1000, &mut medium, &mut old_medium), (5000, &mut large, &mut old_large)]
         {
             ours.push(measure(&bin_dir, scenario(nodes))?);
-            let Some(baseline_dir) = &baseline_dir else { continue };
-            match measure(baseline_dir, scenario(nodes)) {
-                Ok(report) => old.push(report),
-                // An earlier build may collapse at this size. The comparison then shows fewer runs.
-                Err(error) => eprintln!("the baseline failed with {nodes} nodes: {error:#}"),
+            if let Some(baseline_dir) = &baseline_dir {
+                old.push(measure(baseline_dir, scenario(nodes))?);
             }
         }
         for (nodes, costs) in [(100, &mut small_down), (5000, &mut large_down)] {
@@ -98,35 +94,20 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
         "ms",
         2.0,
     ));
-    let against_baseline: [(_, _, _, Figure, _, _); 5] = [
-        ("create → all running", &large, &old_large, start_seconds, "s", 1.0 / 5.0),
+    let against_baseline: [(_, _, _, Figure, _); 5] = [
+        ("create → all running", &large, &old_large, start_seconds, "s"),
         (
             "CPU per task until the managers are idle",
             &large,
             &old_large,
             cpu_per_task_until_idle,
             "ms",
-            1.0 / 4.0,
         ),
-        ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB", 1.0 / 2.0),
-        (
-            "a follower restarts",
-            &large,
-            &old_large,
-            |r| r.restart.time.as_secs_f64(),
-            "s",
-            1.0 / 3.0,
-        ),
-        (
-            "remove → all tasks gone",
-            &medium,
-            &old_medium,
-            |r| r.removal.time.as_secs_f64(),
-            "s",
-            1.0 / 5.0,
-        ),
+        ("largest manager", &large, &old_large, |r| r.rss_running as f64 / 1e6, "MB"),
+        ("a follower restarts", &large, &old_large, |r| r.restart.time.as_secs_f64(), "s"),
+        ("remove → all tasks gone", &medium, &old_medium, |r| r.removal.time.as_secs_f64(), "s"),
     ];
-    for (step, ours, old, figure, unit, ratio_max) in
+    for (step, ours, old, figure, unit) in
         against_baseline.into_iter().filter(|(_, _, old, ..)| !old.is_empty())
     {
         all.push(compare(
@@ -135,7 +116,7 @@ fn run_curve(options: Options) -> Result<Vec<Measurement>> {
             old,
             figure,
             unit,
-            ratio_max,
+            BASELINE_RATIO_MAX,
         ));
     }
     Ok(all)

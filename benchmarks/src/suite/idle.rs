@@ -16,7 +16,7 @@ pub(super) const BENCHMARK: Benchmark =
 
 /// The target for the manager and its agent together.
 const RSS_MAX: u64 = 40_000_000;
-/// The target for the anonymous memory of each process above that of the last release.
+/// The target for the anonymous memory of each process above that of a baseline.
 const GROWTH_MAX: u64 = 3_000_000;
 /// The idle time before the measurement.
 const IDLE: Duration = Duration::from_secs(10);
@@ -29,7 +29,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let mut lines = Vec::new();
     let rounds = if options.quick { 1 } else { ROUNDS };
     for round in 1..=rounds {
-        let baseline = baseline::form(baseline::RELEASE, 1, 1)?;
+        let baseline = baseline::form(1, 1)?;
         let cluster = Cluster::formed(1, 1)?;
         thread::sleep(IDLE);
         theirs.extend(baseline.as_ref().map(measure_processes).transpose()?);
@@ -52,7 +52,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             ratio: theirs.map_or_else(String::new, |theirs| {
                 format!("{:+.1} MB", (ours as f64 - theirs as f64) / 1e6)
             }),
-            target: format!("≤ baseline + {}", mb(GROWTH_MAX)),
+            target: theirs.map_or_else(String::new, |_| format!("≤ baseline + {}", mb(GROWTH_MAX))),
             reached: theirs.map(|theirs| ours <= theirs + GROWTH_MAX),
             ..Measurement::default()
         });

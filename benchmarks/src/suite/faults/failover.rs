@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(HOSTS, 0)?;
-    let baseline = baseline::form(baseline::FAULTS, HOSTS, 0)?;
+    let baseline = baseline::form(HOSTS, 0)?;
     let mut ours = Vec::new();
     let mut baseline_times = Vec::new();
     for round in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {

@@ -1,8 +1,8 @@
 //! Measures how long requests through a healthy host fail after a fault. Three managers and a
 //! worker run two replicas each.
 //!
-//! This build and the baseline have their own hosts. They get each fault in turn, and share the
-//! long wait for late failures.
+//! A baseline has hosts of its own. Both builds then get each fault in turn, and share the long
+//! wait for late failures.
 
 use super::traffic::{
     self, Client, DEADLINE, Probe, ProbeResult, REPLICAS, RESPONSE_TIMEOUT, TIMEOUT,
@@ -35,8 +35,8 @@ const FAULT_DURATION: Duration = Duration::from_secs(5);
 const LAST_FAULT_DURATION: Duration = Duration::from_secs(30);
 /// An outage ends when no request fails for this time. Failures after that are late.
 const OUTAGE_GAP: Duration = Duration::from_secs(1);
-/// The target is the baseline's outage divided by this number.
-const TARGET_DIVISOR: u32 = 8;
+/// The target for the median outage of each fault.
+const OUTAGE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -58,13 +58,12 @@ struct FaultReport {
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
     let cluster = Cluster::formed(MANAGERS, 1)?;
-    let baseline = baseline::form(baseline::FAULTS, MANAGERS, 1)?;
+    let baseline = baseline::form(MANAGERS, 1)?;
     baseline
         .iter()
         .chain([&cluster])
         .try_for_each(|cluster| traffic::create_service(cluster, false))?;
     let mut lines = Vec::new();
-    let mut reference = None;
     for (fault, name) in [
         (Fault::SilentWorker, "silent worker"),
         (Fault::BrokenPath, "broken data path"),
@@ -87,12 +86,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
                 anyhow::Ok(())
             })?;
         }
-        // The baseline fails until a path is repaired, so a broken path keeps the target of the
-        // silent worker.
-        if fault != Fault::BrokenPath && baseline.is_some() {
-            reference = Some((name, median(&list_outages(&theirs))));
-        }
-        lines.extend(compare(name, &ours, &theirs, reference));
+        lines.extend(compare(name, &ours, &theirs));
     }
     Ok(lines)
 }
@@ -108,7 +102,6 @@ fn spread_replicas(cluster: &Cluster) -> Result<()> {
         }))
     };
     if !is_spread()? {
-        // The baseline has no command to rebalance.
         for count in [REPLICAS - REPLICAS_PER_HOST, REPLICAS] {
             cluster
                 .docker(1, &["service", "scale", "--detach", &format!("bench={count}")])?
@@ -203,13 +196,7 @@ fn send_during<T>(
     })
 }
 
-/// `reference` is the fault and the outage of the baseline that set the target.
-fn compare(
-    name: &str,
-    ours: &[FaultReport],
-    theirs: &[FaultReport],
-    reference: Option<(&str, Duration)>,
-) -> [Measurement; 5] {
+fn compare(name: &str, ours: &[FaultReport], theirs: &[FaultReport]) -> [Measurement; 5] {
     let line = |label: &str, format: &dyn Fn(&[FaultReport]) -> String| Measurement {
         label: format!("{name}: {label}"),
         baseline: (!theirs.is_empty()).then(|| format(theirs)),
@@ -226,13 +213,13 @@ fn compare(
     let count_reused = |reports: &[FaultReport]| {
         reports.iter().map(|report| count_failures(&report.reused_ports)).sum::<usize>()
     };
-    let mut outage = line("requests fail for", &format_outage);
-    if let Some((fault, theirs)) = reference {
-        let ours = median(&list_outages(ours));
-        outage.ratio = ratios(ours, &[(&format!("the baseline's {fault}"), &[theirs])]);
-        outage.target = format!("≤ 1/{TARGET_DIVISOR}, {}", seconds(theirs / TARGET_DIVISOR));
-        outage.reached = Some(ours <= theirs / TARGET_DIVISOR);
-    }
+    let our_outage = median(&list_outages(ours));
+    let outage = Measurement {
+        ratio: ratios(our_outage, &[("baseline", &list_outages(theirs))]),
+        target: format!("≤ {}", seconds(OUTAGE_MAX)),
+        reached: Some(our_outage <= OUTAGE_MAX),
+        ..line("requests fail for", &format_outage)
+    };
     let reused = line("failures from the source ports of failed requests", &|reports| {
         format!(
             "{} of {}",

@@ -32,7 +32,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     site.spec.max_connections_per_client = 6000;
     let _task = site.start_task()?;
     let rounds = if options.quick { 1 } else { 5 };
-    let programs = baseline::find_programs("SWARM_PROXY_BASELINE_DIR");
+    let programs = baseline::find_programs();
     let mut samples =
         [Product::Traefik, Product::Haproxy, Product::Swarm].map(|product| (product, Vec::new()));
     let mut baseline_figures = Vec::new();

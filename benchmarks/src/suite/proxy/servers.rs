@@ -34,7 +34,7 @@ pub(super) enum Product<'a> {
     Traefik,
     Haproxy,
     Swarm,
-    /// The directory of an earlier build.
+    /// The directory of another build.
     Baseline(&'a Path),
 }
 

@@ -73,7 +73,7 @@ fn compare_uploads(
     rounds: usize,
 ) -> Result<Measurement> {
     File::create(upload_file(testbed))?.set_len(UPLOAD_BYTES)?;
-    let programs = baseline::find_programs("SWARM_PROXY_BASELINE_DIR");
+    let programs = baseline::find_programs();
     let products =
         [Some(Product::Traefik), programs.as_deref().map(Product::Baseline), Some(Product::Swarm)];
     let mut samples = products.map(|_| Vec::new());

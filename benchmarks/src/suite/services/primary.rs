@@ -1,9 +1,9 @@
 //! Measures how long a client of `examples/postgres-ha` cannot write when the primary changes.
 //!
-//! Our name and HAProxy see the same promotions. The baseline has the same settings of Patroni, so
-//! all figures include the time until a synchronous replica follows the new primary.
+//! Our name and HAProxy see the same promotions. An update is compared with one of plain services
+//! that have the same settings of Patroni. All figures thus include the time until a synchronous
+//! replica follows the new primary.
 
-use crate::baseline;
 use crate::benchmark::{Benchmark, Options, median, ratios, summarize};
 use crate::report::Measurement;
 use anyhow::{Context, Result};
@@ -23,8 +23,8 @@ const BY_LIST: RowWriter = RowWriter {
     ..BY_NAME
 };
 const ON_FIRST_HOST: &str = "--constraint node.hostname==h1";
-/// The baseline lacks these settings, and its etcd never forms with a health check.
-const NOT_IN_BASELINE: &[&str] =
+/// Plain services lack these settings, and their etcd never forms with a health check.
+const MEMBER_SETTINGS: &[&str] =
     &["swarm.primary", "swarm.quorum", "swarm.unhealthy", "pre_stop", "etcdctl"];
 /// A shorter gap between two rows is the noise of a busy machine.
 const PAUSE_MIN: Duration = Duration::from_millis(300);
@@ -38,21 +38,20 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
     let promotions = measure_promotions(&cluster, rounds)?;
     drop(cluster);
 
-    let mut updates = Measurement {
+    let cluster = Cluster::formed(1, 2)?;
+    patroni::deploy(&cluster, MEMBER_SETTINGS)?;
+    let plain = measure_updates(&cluster, &BY_LIST, rounds)?;
+
+    let is_fast = median(&ours.pauses) <= median(&plain.pauses).mul_f64(0.4);
+    let updates = Measurement {
         label: "writes pause during an update of all members".to_owned(),
+        baseline: Some(format!("plain services: {}", plain.describe())),
         ours: ours.describe(),
-        target: "≤ 0.4 × baseline, one switchover".to_owned(),
+        ratio: ratios(median(&ours.pauses), &[("plain services", &plain.pauses[..])]),
+        target: "≤ 0.4 × plain services, one switchover".to_owned(),
+        reached: Some(is_fast && ours.switchovers.iter().all(|count| *count == 1)),
         ..Measurement::default()
     };
-    if let Some(cluster) = baseline::form("SWARM_PRIMARY_BASELINE_DIR", 1, 2)? {
-        patroni::deploy(&cluster, NOT_IN_BASELINE)?;
-        let theirs = measure_updates(&cluster, &BY_LIST, rounds)?;
-
-        let is_fast = median(&ours.pauses) <= median(&theirs.pauses).mul_f64(0.4);
-        updates.baseline = Some(theirs.describe());
-        updates.ratio = ratios(median(&ours.pauses), &[("baseline", &theirs.pauses[..])]);
-        updates.reached = Some(is_fast && ours.switchovers.iter().all(|count| *count == 1));
-    }
     Ok(vec![promotions, updates])
 }
 
