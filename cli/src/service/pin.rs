@@ -18,9 +18,8 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Applies to a name without a registry. The daemon may have to read the whole image to learn the
 /// digest of its config.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
-/// The client may not name the image, which the plan explains. Or a daemon of 0.2.0 has asked the
-/// registry in place of the nodes. A failed search has status 502 or 503.
-const NO_SEARCH_STATUSES: [u16; 5] = [400, 401, 403, 404, 500];
+/// The client may not name the image, which the plan explains.
+const NO_SEARCH_STATUSES: [u16; 2] = [400, 403];
 
 /// The client's own credentials, and the stack whose stored login comes before them.
 #[derive(Clone, Copy)]

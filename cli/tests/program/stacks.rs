@@ -337,6 +337,7 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
             json!({"Name": "old", "Services": 1, "Usage": {}, "Compose": true}).to_string(),
         )),
         "GET /services" => Some((200, "[]".to_owned())),
+        _ if request.query.contains("nodes-only") => Some((200, "null".to_owned())),
         route => route.starts_with("POST ").then(|| (200, "{}".to_owned())),
     });
     let dir = tempfile::tempdir().expect("the temp directory is writable");
@@ -405,16 +406,18 @@ fn a_project_has_the_name_of_the_link_to_its_folder() {
 
 #[test]
 fn a_failed_search_for_a_build_deploys_nothing() {
-    let daemon = FakeDaemon::new(|request: &Request| {
-        if request.query.contains("nodes-only") {
-            return Some((503, json!({"message": "no session"}).to_string()));
-        }
-        (request.route == "GET /info").then(|| (200, "{}".to_owned()))
-    });
-    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    for status in [404, 500, 503] {
+        let daemon = FakeDaemon::new(move |request: &Request| {
+            if request.query.contains("nodes-only") {
+                return Some((status, json!({"message": "no session"}).to_string()));
+            }
+            (request.route == "GET /info").then(|| (200, "{}".to_owned()))
+        });
+        let dir = tempfile::tempdir().expect("the temp directory is writable");
 
-    let run = daemon.run(&format!("stack deploy -d --compose -c {} s", file(&dir, FILE)));
+        let run = daemon.run(&format!("stack deploy -d --compose -c {} s", file(&dir, FILE)));
 
-    assert!(run.code == 1 && run.err.contains("could not look for the image db:1"), "{run:?}");
-    assert!(daemon.writes().is_empty());
+        assert!(run.code == 1 && run.err.contains("could not look for the image db:1"), "{run:?}");
+        assert!(daemon.writes().is_empty());
+    }
 }
