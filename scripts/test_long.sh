@@ -2,12 +2,14 @@
 # Runs `make test-all` and everything that is too slow for it. A failed part does not stop the others. usage: test_long.sh [PART]...
 #
 # PACKAGES names a directory with finished packages to test, and SWARM_BIN_DIR one with finished programs to pack.
+# SWARM_UPGRADE_FROM names a directory with the programs to upgrade from.
 # PASSED_PARTS names a file that collects the parts that have passed. They do not run again.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
 all_parts="test seeds endurance compose traefik chaos data databases tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
 packed_programs=${SWARM_BIN_DIR:-}
+upgraded_programs=${SWARM_UPGRADE_FROM:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
 engine_seeds=${SWARM_ENGINE_SEEDS:-0..8}
 # Each commit gets other random operations. A second run repeats them, so it cannot hide a failure behind another seed.
@@ -110,7 +112,16 @@ run_upgrades() {
 		echo "test-long: the history has no release; run \`git fetch --unshallow\`" >&2
 		return 1
 	}
-	sh tests/system/upgrade.sh "$release" && sh tests/system/upgrade.sh
+	if [ "$upgraded_programs" ]; then
+		SWARM_UPGRADE_FROM=$upgraded_programs sh tests/system/upgrade.sh "$release" || return
+	else
+		# Clusters also run the commits that follow a release, up to the last one with its minor version.
+		minor=$(git show "$release:Cargo.toml" | sed -n 's/^version = "\([0-9]*\.[0-9]*\)\..*/\1/p')
+		raised=$(git log --max-count 1 --format=%H -G "^version = \"$minor\\." -- Cargo.toml)
+		sh tests/system/upgrade.sh "$release" || return
+		git show "$raised:Cargo.toml" | grep -q "^version = \"$minor\\." || sh tests/system/upgrade.sh "$raised^" || return
+	fi
+	sh tests/system/upgrade.sh
 }
 
 # A renewal by ARI takes about three minutes.
