@@ -229,7 +229,8 @@ async fn ntfy_and_a_mail_server_receive_a_long_alert() {
     let (status, error) = test(manager, "phone");
     assert!(status == 502 && error.to_string().contains("certificate"), "{error}");
 
-    (0..40)
+    // The headlines alone exceed the limit of ntfy. Otherwise the message would only drop causes.
+    (0..50)
         .for_each(|number| create_service(manager, &format!("{}-{number}", "long-name".repeat(6))));
     manager.terminate();
     manager.start_with_roots(&dir.join("cert.pem"));
@@ -254,7 +255,7 @@ async fn ntfy_and_a_mail_server_receive_a_long_alert() {
     for name in ["starttls", "tls", "plain"] {
         let is_alert = |mail: &str| {
             mail.starts_with(&format!("ops+{name}@example.com Error: "))
-                && mail.contains("-39 runs 0 of 1 task")
+                && mail.contains("-49 runs 0 of 1 task")
         };
         until(name, || {
             fs::read_to_string(dir.join("mails")).unwrap().lines().any(is_alert).then_some(())
