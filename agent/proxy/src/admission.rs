@@ -5,7 +5,7 @@
 //! against the limits on requests, so the streams of one client cannot exclude another client.
 
 use crate::client::limit_key;
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use std::{
     collections::BTreeMap,
     net::IpAddr,

@@ -6,6 +6,7 @@ use crate::{
     admission::ConnectionPermit,
     body::{Body, BoxError, FramePoll},
     headers::ForwardingHeaders,
+    locks::Mutex,
     metrics::RouteMetrics,
     proxy::Proxy,
 };
@@ -15,7 +16,6 @@ use hyper::{
     body::{Body as HttpBody, SizeHint},
     upgrade::OnUpgrade,
 };
-use parking_lot::Mutex;
 use std::{
     net::IpAddr,
     pin::Pin,

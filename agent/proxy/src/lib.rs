@@ -37,6 +37,7 @@ mod exchange;
 mod fairness;
 mod handler;
 mod headers;
+mod locks;
 mod metrics;
 mod middleware;
 mod process;

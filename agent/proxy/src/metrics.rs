@@ -1,6 +1,6 @@
 //! Counts the requests of a route.
 
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use std::{collections::BTreeMap, ops::RangeBounds, time::Duration};
 use swarm_metrics::{Exposition, Histogram, LabelSet, duration_histogram};
 

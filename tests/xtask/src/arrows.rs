@@ -79,12 +79,18 @@ const ONLY: &[(&str, &[&str])] = &[
     ("sled", &["swarm-raftlog", "swarm-tasks"]),
 ];
 
+/// External crates that no crate of the workspace depends on directly, each with the choice that
+/// does the same job.
+const REPLACED: &[(&str, &str)] = &[("parking_lot", "the locks of std")];
+
 #[derive(Debug, Default)]
 struct Graph {
     /// The crates of the workspace, each with its folder below the root.
     members: BTreeMap<String, PathBuf>,
     /// For each crate, its dependencies outside its tests.
     uses: BTreeMap<String, BTreeSet<String>>,
+    /// For each crate of the workspace, its dependencies with those of its tests.
+    declares: BTreeMap<String, BTreeSet<String>>,
 }
 
 pub(crate) fn check() -> Result<Vec<String>> {
@@ -138,6 +144,11 @@ fn parse_graph(metadata: &Value) -> Result<Graph> {
             let manifest = PathBuf::from(text(&package["manifest_path"])?);
             let folder = manifest.strip_prefix(&root)?.parent().context("no folder")?;
             graph.members.insert(text(&package["name"])?, folder.to_owned());
+
+            let declared = graph.declares.entry(text(&package["name"])?).or_default();
+            for dependency in list(&package["dependencies"]) {
+                declared.insert(text(&dependency["name"])?);
+            }
         }
         names.insert(text(&package["id"])?, text(&package["name"])?);
     }
@@ -164,6 +175,12 @@ fn parse_graph(metadata: &Value) -> Result<Graph> {
 fn violations(graph: &Graph) -> Vec<String> {
     let mut violations = Vec::new();
     for (member, folder) in &graph.members {
+        for (replaced, choice) in REPLACED {
+            if graph.declares.get(member).is_some_and(|declared| declared.contains(*replaced)) {
+                violations.push(format!("{member} must not use {replaced}: take {choice}"));
+            }
+        }
+
         if FOR_DEVELOPMENT.iter().any(|top| folder.starts_with(top)) {
             continue;
         }
@@ -311,6 +328,18 @@ mod tests {
         assert_eq!(
             check_chain(&["cli/", "dns-update"]),
             ["swarm-cli must not use dns-update: only swarm-dns-providers may"]
+        );
+    }
+
+    #[test]
+    fn a_replaced_crate_is_refused_also_to_tests() {
+        let mut graph = Graph::default();
+        graph.members.insert("swarm-testkit".into(), "tests/testkit".into());
+        graph.declares.insert("swarm-testkit".into(), ["parking_lot".into()].into());
+
+        assert_eq!(
+            violations(&graph),
+            ["swarm-testkit must not use parking_lot: take the locks of std"]
         );
     }
 

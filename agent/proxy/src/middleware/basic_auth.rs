@@ -11,6 +11,7 @@ use super::{
 use crate::{
     body::{Body, plain_page},
     fairness::WorkQueue,
+    locks::Mutex,
 };
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -45,14 +46,14 @@ struct User {
     name: HeaderValue,
     hash: PasswordHash,
     /// The digest of the last `name:password` that matched.
-    verified: parking_lot::Mutex<Option<Digest>>,
+    verified: Mutex<Option<Digest>>,
 }
 
 impl PasswordGuard {
     pub(super) fn new(settings: BasicAuth) -> http::Result<Self> {
         let mut users = BTreeMap::new();
         for (name, hash) in settings.users {
-            let user = User { name: name.parse()?, hash, verified: None.into() };
+            let user = User { name: name.parse()?, hash, verified: Mutex::default() };
             users.insert(name.into_bytes(), Arc::new(user));
         }
 

@@ -4,13 +4,13 @@ use super::headers::header_text;
 use crate::{
     body::{Body, plain_page},
     client::limit_key,
+    locks::Mutex,
 };
 use http::{
     Response, StatusCode,
     header::{HOST, RETRY_AFTER},
     request::Parts,
 };
-use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},

@@ -14,6 +14,7 @@ use crate::{
     admission::ConnectionPermit,
     exchange::ClientConnection,
     headers::ForwardingHeaders,
+    locks::Mutex,
     proxy::Proxy,
     tls::{ACME_PROTOCOL, HTTP2_PROTOCOL},
 };
@@ -110,7 +111,7 @@ async fn shake_hands(
         is_tls,
         forwarding: ForwardingHeaders { client_ip, server: proxy.host.name.clone() },
         draining: proxy.draining.child_token(),
-        upgrade: parking_lot::Mutex::default(),
+        upgrade: Mutex::default(),
     });
 
     if !is_tls {

@@ -2,7 +2,7 @@
 //! both versions.
 
 use super::task::Task;
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use std::{
     sync::{
         Arc,

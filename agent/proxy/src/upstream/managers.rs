@@ -8,12 +8,12 @@ use super::tls_client::build_client_config;
 use crate::{
     body::{Body, BoxError, plain_page},
     headers,
+    locks::Mutex,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::HashMap,

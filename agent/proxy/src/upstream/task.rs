@@ -5,8 +5,8 @@ use super::{
     canary::{CountedAttempt, TaskGroup},
     connection::{TaskConnection, Transport},
 };
+use crate::locks::Mutex;
 use aws_lc_rs::digest;
-use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     error::Error,

@@ -4,7 +4,7 @@
 //! `TCP_USER_TIMEOUT` is not used, because it also ends a connection whose task pauses reading an
 //! upload.
 
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     io,

@@ -7,7 +7,7 @@ use super::{
     canary::CanarySplit,
     task::{POOL_IDLE_MAX, Task, TaskLease},
 };
-use parking_lot::RwLock;
+use crate::locks::RwLock;
 use std::{
     collections::{BTreeSet, HashMap},
     convert::Infallible,

@@ -1,11 +1,11 @@
 //! Streams the body of a request to a task, and keeps its start for another attempt.
 
 use crate::body::{Body, BoxError, FramePoll};
+use crate::locks::Mutex;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::LengthLimitError;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use parking_lot::Mutex;
 use std::{
     pin::Pin,
     sync::Arc,

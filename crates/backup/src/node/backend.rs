@@ -7,12 +7,11 @@ use crate::{
     repository::{Cipher, visit_packed_nodes},
 };
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rustic_core::{
     BytesList, DataId, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult,
     WriteBackend,
 };
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, sync::Mutex};
 
 /// What the listings of a snapshot need.
 #[derive(Default)]
@@ -55,7 +54,7 @@ impl ReadBackend for ServerBackend {
 
         match self.call(&Request::ReadIndex { part: id.as_u32() }) {
             Response::Index { chunks, trees } => {
-                self.catalog.lock().stored_trees.extend(trees);
+                self.catalog.lock().expect("the lock is not poisoned").stored_trees.extend(trees);
                 Ok(chunks.into_vec().into())
             }
             _ => Err(unsupported()),
@@ -89,7 +88,7 @@ impl WriteBackend for ServerBackend {
         let pack = content.into_vec().concat();
         if has_trees {
             let outcome = visit_packed_nodes(&self.cipher, &pack, &mut |node| {
-                self.catalog.lock().chunks = node.content;
+                self.catalog.lock().expect("the lock is not poisoned").chunks = node.content;
                 Ok(())
             });
             outcome.unwrap_or_else(|error| self.server.abort(error));

@@ -118,7 +118,7 @@ impl ChunkWriter {
                 self.pack_chunk(id, &buffer)?;
             }
             chunks.push(bytes_of(id));
-            self.server.progress.lock().done_bytes += bytes;
+            self.server.progress.lock().expect("the lock is not poisoned").done_bytes += bytes;
         }
 
         Ok(chunks)

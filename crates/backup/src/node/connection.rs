@@ -4,8 +4,7 @@ use crate::{
     error::Result,
     messages::{Request, Response, broken_stream},
 };
-use parking_lot::Mutex;
-use std::{io::ErrorKind, os::unix::net::UnixStream, sync::mpsc::SyncSender};
+use std::{io::ErrorKind, os::unix::net::UnixStream, sync::Mutex, sync::mpsc::SyncSender};
 use swarm_backup_job::{Progress, Snapshot, read_message, write_message};
 use swarm_protocol::volumes::VolumeError;
 
@@ -31,11 +30,11 @@ impl ServerConnection {
     }
 
     pub(super) fn send(&self, request: &Request) -> std::io::Result<()> {
-        write_message(&*self.writer.lock(), request)
+        write_message(&*self.writer.lock().expect("the lock is not poisoned"), request)
     }
 
     pub(super) fn call(&self, request: &Request) -> Result<Response> {
-        let reader = self.reader.lock();
+        let reader = self.reader.lock().expect("the lock is not poisoned");
         match self.send(request) {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(broken_stream(error)),
             // A server that has closed the stream may have sent the reason.

@@ -11,7 +11,6 @@ use crate::{
     error::{Result, refused},
     repository::{COMPRESSION_LEVEL, Cipher, PACK_BYTES, new_config},
 };
-use parking_lot::Mutex;
 use rustic_core::{
     BackupOptions, Credentials, KeyOptions, ParentOptions, ReadSource, ReadSourceEntry, Repository,
     RepositoryBackends, RepositoryOptions, RusticResult,
@@ -22,7 +21,7 @@ use std::{
     iter,
     mem::take,
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 /// The contents of a stream shift, so they define the boundaries. This is the least size of a
@@ -75,7 +74,7 @@ pub(super) fn send_stream(
     })
     .map_err(|error| refused(format!("could not pack {name}: {}", error.display_log())))?;
 
-    Ok(take(&mut backend.catalog.lock()))
+    Ok(take(&mut backend.catalog.lock().expect("the lock is not poisoned")))
 }
 
 struct Source(Mutex<Option<SourceReader>>);
@@ -94,7 +93,11 @@ impl ReadSource for Source {
         let metadata = Metadata { inode: rand::random(), ..Metadata::default() };
         let node = Node::new_node("stream".as_ref(), NodeType::File, metadata);
 
-        iter::once(Ok(ReadSourceEntry { path: "stream".into(), node, open: self.0.lock().take() }))
+        iter::once(Ok(ReadSourceEntry {
+            path: "stream".into(),
+            node,
+            open: self.0.lock().expect("the lock is not poisoned").take(),
+        }))
     }
 }
 
@@ -112,7 +115,7 @@ impl Read for SourceReader {
             self.server.abort(refused(format!("could not read {}: {error}", self.name)))
         });
 
-        self.server.progress.lock().done_bytes += count as u64;
+        self.server.progress.lock().expect("the lock is not poisoned").done_bytes += count as u64;
         Ok(count)
     }
 }

@@ -67,7 +67,7 @@ impl<'a> ItemReceiver<'a> {
             return Err(VolumeError::unexpected_message());
         };
 
-        server.progress.lock().total_bytes = snapshot.bytes;
+        server.progress.lock().expect("the lock is not poisoned").total_bytes = snapshot.bytes;
         Ok(Self { server, cipher, snapshot, items: Vec::new().into_iter() })
     }
 
@@ -96,7 +96,8 @@ impl<'a> ItemReceiver<'a> {
                     return Err(VolumeError::unexpected_message());
                 }
 
-                self.server.progress.lock().done_bytes += range.len() as u64;
+                self.server.progress.lock().expect("the lock is not poisoned").done_bytes +=
+                    range.len() as u64;
                 Ok(Some(Bytes::from(data).slice(range)))
             }
             RestoreItem::End => Ok(None),
@@ -111,7 +112,8 @@ impl<'a> ItemReceiver<'a> {
         while offset < bytes {
             let item = self.next_item()?;
             if let RestoreItem::Hole(hole_bytes) = item {
-                self.server.progress.lock().done_bytes += hole_bytes;
+                self.server.progress.lock().expect("the lock is not poisoned").done_bytes +=
+                    hole_bytes;
                 offset += hole_bytes;
                 continue;
             }

@@ -41,7 +41,7 @@ pub(super) fn preload_tree(
     let stored = StoredBlobs::read(server, &cipher, index_parts)?;
 
     let preload = Preload::prepare(order)?;
-    server.progress.lock().total_bytes = preload.changed_bytes;
+    server.progress.lock().expect("the lock is not poisoned").total_bytes = preload.changed_bytes;
 
     let mut chunks = ChunkWriter::new(server, cipher, stored.chunks, preload.data_bytes)?;
     preload.run(&mut chunks, output)?;
@@ -71,7 +71,8 @@ fn send_tree(server: &Arc<ServerConnection>, response: Response, copy: &FrozenCo
 
     let stored = StoredBlobs::read(server, &cipher, index_parts)?;
     let DataBytes { copied, preloaded } = DataBytes::of(copy)?;
-    *server.progress.lock() = Progress { done_bytes: 0, total_bytes: copied };
+    *server.progress.lock().expect("the lock is not poisoned") =
+        Progress { done_bytes: 0, total_bytes: copied };
 
     let mut chunks = ChunkWriter::new(server, cipher.clone(), stored.chunks, copied + preloaded)?;
     let mut writer = ListingWriter::new(server, cipher, stored.trees);
@@ -163,7 +164,7 @@ pub(super) fn save_stream(
         mode: Some(0o644),
         mtime: now,
         atime: now,
-        size: server.progress.lock().done_bytes,
+        size: server.progress.lock().expect("the lock is not poisoned").done_bytes,
         ..Metadata::default()
     };
 

@@ -43,7 +43,7 @@ pub(crate) fn run_transfer(
             return outcome;
         }
 
-        let progress = *server.progress.lock();
+        let progress = *server.progress.lock().expect("the lock is not poisoned");
         _ = server.send(&Request::Progress(progress));
     }
 }

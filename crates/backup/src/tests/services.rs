@@ -4,12 +4,11 @@ mod outages;
 mod versions;
 
 use super::*;
-use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 const PROXY_PAGE: &str = "<html><body>No service is available.</body></html>";
@@ -68,9 +67,10 @@ impl FakeService {
         headers: &BTreeMap<&str, &str>,
         body: Vec<u8>,
     ) -> Response {
-        let position = self.script.lock().iter().position(|(text, _)| url.as_str().contains(text));
+        let position =
+            self.script.lock().unwrap().iter().position(|(text, _)| url.as_str().contains(text));
         if let Some(position) = position {
-            return self.script.lock().remove(position).1;
+            return self.script.lock().unwrap().remove(position).1;
         }
 
         if let Some((_, prefix)) = url.query_pairs().find(|(name, _)| name == "prefix") {

@@ -38,7 +38,7 @@ fn inspect(
     versioning: Response,
     lifecycle: Response,
 ) -> Verdict {
-    *script.lock() = vec![("?versioning", versioning), ("?lifecycle", lifecycle)];
+    *script.lock().unwrap() = vec![("?versioning", versioning), ("?lifecycle", lifecycle)];
     fixture.run(Operation::InspectDeletions).ok().map(|report| report.lifecycle_fault)
 }
 
