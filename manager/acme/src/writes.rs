@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use swarm_pki::ServerCertificate;
 use swarm_state::{Batch, Certificate, Change, Cluster, KeyedChain, Object, PrivateKey, State};
-use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
+use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, Timestamp};
 
 /// Commits nothing if the object is gone or stays equal.
@@ -35,16 +35,13 @@ async fn commit(
     store: &Store,
     plan: impl Fn(&State) -> Option<Object>,
 ) -> Result<(), ProposeError> {
-    let mut conflicts = 0;
-    loop {
-        let Some(object) = plan(&store.state()) else { return Ok(()) };
+    let update = store.update(|state| {
+        let Some(object) = plan(state) else { return Ok(Update::Done(())) };
 
         let changes = vec![Change::update(object)];
-        match store.propose(Batch { by: Actor::Planner, guards: vec![], changes }).await {
-            Err(ProposeError::Conflict(_)) if conflicts < CONFLICT_RETRIES_MAX => conflicts += 1,
-            result => return result.map(drop),
-        }
-    }
+        Ok(Update::Commit(Batch { by: Actor::Planner, guards: vec![], changes }, ()))
+    });
+    update.await
 }
 
 pub fn to_stored(certificate: ServerCertificate, issued_at: Timestamp) -> KeyedChain {

@@ -5,16 +5,12 @@ use crate::{
     ApiError, Committer, audit, quorum, request::ApiRequest, session_admission::guard_rights,
     stack_policy,
 };
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock};
 use swarm_access::{Denial, View};
 use swarm_planner::allocator::NetworkInUse;
 use swarm_state::{Batch, Change, Cluster, Guard, Key, Object, State};
-use swarm_store::{ProposeError, ReadError, Store, epochs};
+use swarm_store::{ProposeError, ReadError, Store, Update, epochs};
 use swarm_types::Actor;
-
-/// After this many conflicts, the write fails with "update out of sequence". Each conflict means
-/// that another write succeeded.
-const ATTEMPTS_MAX: usize = 10;
 
 /// The batch that a write proposes, and the value that [`commit`] returns on success.
 pub struct WritePlan<T> {
@@ -41,6 +37,29 @@ impl<T> WritePlan<T> {
             only_scales: false,
         }
     }
+
+    fn into_update(self) -> Update<T> {
+        let Self { by, guards, changes, output, .. } = self;
+        if changes.is_empty() {
+            Update::Done(output)
+        } else {
+            Update::Commit(Batch { by, guards, changes }, output)
+        }
+    }
+}
+
+impl From<ProposeError> for ApiError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Conflict(_) => Self::OutOfSequence,
+            ProposeError::NotLeader(_) => Self::NotLeading,
+            ProposeError::Unconfirmed => Self::Unconfirmed,
+            ProposeError::TooLarge(refused) => refused.into(),
+            ProposeError::Unavailable(error) => error.into(),
+            ProposeError::DiskFull(reason) => Self::DiskFull(reason),
+            ProposeError::Closed(reason) => Self::Closed(reason),
+        }
+    }
 }
 
 /// Plans and proposes a write, and plans it again after a conflict. A plan without changes is not
@@ -51,13 +70,16 @@ impl<T> WritePlan<T> {
 pub async fn commit<T>(
     committer: &Committer,
     request: &ApiRequest,
-    mut plan_write: impl FnMut(&View) -> Result<WritePlan<T>, ApiError>,
+    plan_write: impl FnMut(&View) -> Result<WritePlan<T>, ApiError>,
 ) -> Result<T, ApiError> {
     let store = &committer.store;
-    let mut plan_write = |state: State| {
+    // The futures of the attempts cannot borrow it mutably.
+    let plan_write = Mutex::new(plan_write);
+    let plan_on = &|state: State| {
         require_writable(&state)?;
         let view = request.authorize(state)?;
-        let mut plan = plan_write(&view).map_err(|error| hide_other_stacks(&view, error))?;
+        let planned = plan_write.lock().expect("the lock is not poisoned")(&view);
+        let mut plan = planned.map_err(|error| hide_other_stacks(&view, error))?;
 
         check_ownership(&view, &plan.changes)?;
         plan.guards.extend(stack_policy::enforce(&view, &mut plan.changes, plan.only_scales)?);
@@ -69,51 +91,60 @@ pub async fn commit<T>(
         Ok::<_, ApiError>(plan)
     };
 
-    let mut policy_lock = None;
-    for attempt in 0..ATTEMPTS_MAX {
-        let plan = match plan_write(store.state()) {
-            Err(_) => plan_write(linearizable_state(store).await?)?,
-            Ok(plan) => plan,
-        };
-        if plan.changes.is_empty() {
-            return Ok(plan.output);
-        }
+    let policy_lock = &OnceLock::new();
+    let mut attempts = 0;
+    let update = store.update_async(|state| {
+        attempts += 1;
+        let has_conflicted = attempts > 1;
 
-        // A write that only reads a policy joins the queue after its first conflict.
-        let has_conflicted = attempt > 0;
-        let read = plan.guards.iter().filter_map(|guard| match guard {
-            Guard::At(key, _) if has_conflicted => Some(*key),
-            _ => None,
-        });
-        let lock =
-            committer.policy_locks.find(store, plan.changes.iter().map(Change::key).chain(read));
-        if let Some(lock) = lock
-            && policy_lock.is_none()
-        {
-            policy_lock = lock.try_lock().ok();
-            if policy_lock.is_none() {
-                // The holder of the lock may change the policy, so the write is planned again.
-                policy_lock = Some(lock.lock().await);
-                continue;
-            }
-        }
+        async move {
+            let mut plan = confirm_rejection(store, state, plan_on).await?;
+            if policy_lock.get().is_none()
+                && let Some(lock) = find_policy_lock(committer, &plan, has_conflicted)
+            {
+                let (guard, has_waited) = match lock.try_lock() {
+                    Ok(guard) => (guard, false),
+                    Err(_) => (lock.lock().await, true),
+                };
+                policy_lock.get_or_init(|| guard);
 
-        let batch = Batch { by: plan.by, guards: plan.guards, changes: plan.changes };
-        match store.propose(batch).await {
-            Ok(_) => return Ok(plan.output),
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "a write conflicted; planning it again");
+                // The holder of the lock may have changed the policy.
+                if has_waited {
+                    plan = confirm_rejection(store, store.state(), plan_on).await?;
+                }
             }
-            Err(ProposeError::NotLeader(_)) => return Err(ApiError::NotLeading),
-            Err(ProposeError::Unconfirmed) => return Err(ApiError::Unconfirmed),
-            Err(ProposeError::TooLarge(refused)) => return Err(refused.into()),
-            Err(ProposeError::Unavailable(error)) => return Err(error.into()),
-            Err(ProposeError::DiskFull(reason)) => return Err(ApiError::DiskFull(reason)),
-            Err(ProposeError::Closed(reason)) => return Err(ApiError::Closed(reason)),
+            Ok(plan.into_update())
         }
+    });
+    update.await
+}
+
+async fn confirm_rejection<T>(
+    store: &Store,
+    state: State,
+    plan_on: &impl Fn(State) -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
+    if let Ok(plan) = plan_on(state) {
+        return Ok(plan);
+    }
+    plan_on(linearizable_state(store).await?)
+}
+
+/// A write that only reads a policy joins the queue after its first conflict.
+fn find_policy_lock<'a, T>(
+    committer: &'a Committer,
+    plan: &WritePlan<T>,
+    has_conflicted: bool,
+) -> Option<&'a tokio::sync::Mutex<()>> {
+    if plan.changes.is_empty() {
+        return None;
     }
 
-    Err(ApiError::OutOfSequence)
+    let read = plan.guards.iter().filter_map(|guard| match guard {
+        Guard::At(key, _) if has_conflicted => Some(*key),
+        _ => None,
+    });
+    committer.policy_locks.find(&committer.store, plan.changes.iter().map(Change::key).chain(read))
 }
 
 /// Rejects a change of an object that the client sees and does not own, such as a granted network.

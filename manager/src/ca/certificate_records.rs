@@ -15,13 +15,11 @@ use swarm_pki::NodeIdentity;
 use swarm_protocol::{CertificateRecord, NO_LEADER, calls};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
 use swarm_store::{
-    Leadership, ProposeError, Store,
+    Leadership, ProposeError, Store, Update,
     call::{CallError, Msgpack},
 };
 use swarm_types::{Actor, Timestamp};
 
-/// The renewal fails after this many conflicts with other updates of the node or the cluster.
-const ATTEMPTS_MAX: usize = 10;
 /// The margin is the certificate's lifetime divided by this.
 const MARGIN_DIVISOR: u32 = 4;
 
@@ -67,34 +65,31 @@ impl Authority {
 
 async fn commit_record(store: &Store, record: &CertificateRecord) -> Result<(), CallError> {
     let now = crate::now();
-    for _ in 0..ATTEMPTS_MAX {
-        let state = store.state();
-        let cluster = state.cluster().ok_or_else(no_cluster)?;
-        let node = Node {
-            key_digest: Some(record.key_digest.clone()),
-            ..Node::clone(require_node(&state, record.node_id.as_str())?)
-        };
+    let update = store.update(|state| match plan_record(state, record, now) {
+        Ok(batch) => Ok(Update::Commit(batch, Ok(()))),
+        Err(refusal) => Ok::<_, ProposeError>(Update::Done(Err(refusal))),
+    });
+    update.await.map_err(AdmitError::Record)?
+}
 
-        let mut changes = vec![Change::update(Object::Node(Arc::new(node)))];
-        if record.until > cluster.certificates_until {
-            let certificates_until = record.until.after(record.until.since(now) / MARGIN_DIVISOR);
-            let updated = Cluster { certificates_until, ..(**cluster).clone() };
-            changes.push(Change::update(Object::Cluster(Arc::new(updated))));
-        }
+fn plan_record(
+    state: &State,
+    record: &CertificateRecord,
+    now: Timestamp,
+) -> Result<Batch, CallError> {
+    let cluster = state.cluster().ok_or_else(no_cluster)?;
+    let node = Node {
+        key_digest: Some(record.key_digest.clone()),
+        ..Node::clone(require_node(state, record.node_id.as_str())?)
+    };
 
-        match store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await {
-            Ok(_) => return Ok(()),
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "recording a certificate conflicted; retrying")
-            }
-            Err(error) => return Err(AdmitError::Record(error).into()),
-        }
+    let mut changes = vec![Change::update(Object::Node(Arc::new(node)))];
+    if record.until > cluster.certificates_until {
+        let certificates_until = record.until.after(record.until.since(now) / MARGIN_DIVISOR);
+        let updated = Cluster { certificates_until, ..(**cluster).clone() };
+        changes.push(Change::update(Object::Cluster(Arc::new(updated))));
     }
-
-    Err(CallError::new(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "could not record the certificate because of conflicting updates",
-    ))
+    Ok(Batch { by: Actor::Operator, guards: vec![], changes })
 }
 
 #[cfg(test)]

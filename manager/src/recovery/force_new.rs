@@ -22,13 +22,14 @@ use openraft::{
     storage::{RaftLogStorage, RaftLogStorageExt},
 };
 use std::{collections::BTreeMap, io, num::NonZeroUsize, path::Path, sync::Arc};
+use swarm_access::plan_suspension;
 use swarm_dispatcher::epoch_choice::{next_epoch, unix_time};
 use swarm_planner::volumes::start_copy_search;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError};
 use swarm_raftlog::{Keys, LogId, RaftLog, SnapshotStore, Vote, log_id};
 use swarm_state::{Batch, Change, Cluster, Node, Object, State};
-use swarm_store::{Leadership, ProposeError, Store};
+use swarm_store::{Leadership, ProposeError, Store, Update};
 use swarm_types::{Actor, NodeId, RemoteManager, Role};
 
 /// Each former manager costs a connection attempt every few seconds. The oldest ones beyond this
@@ -129,33 +130,22 @@ pub(crate) async fn finish(
     own: NodeId,
     addr: &str,
 ) -> Result<()> {
-    let store = raft.store();
+    let store = &raft.store();
     store.leadership().wait_for(Leadership::is_own).await.context("consensus stopped")?;
 
-    loop {
+    let update = store.update_async(|_| async move {
         let state = store.linearizable().await.context("could not read the state")?;
         let changes = plan_new_cluster(&state, own, raft.raft_id, addr, unix_time());
         if changes.is_empty() {
-            break;
+            return anyhow::Ok(Update::Done(()));
         }
 
-        let suspension = swarm_access::plan_suspension(&state);
-        let commit = async {
-            if !suspension.is_empty() {
-                store.propose_in_parts(Actor::Operator, suspension).await?;
-            }
-            store.propose(Batch { by: Actor::Operator, guards: vec![], changes }).await
-        };
-        match commit.await {
-            Ok(_) => break,
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "an object changed concurrently; retrying")
-            }
-            Err(error) => return Err(error).context("could not record the new cluster"),
-        }
-    }
+        commit_suspension(store).await?;
+        Ok(Update::Commit(Batch { by: Actor::Operator, guards: vec![], changes }, ()))
+    });
+    update.await.context("could not record the new cluster")?;
 
-    commit_copy_search(&store, own).await?;
+    commit_copy_search(store, own).await?;
 
     member.forcing = false;
     member.save(dir).context("could not write the member file")?;
@@ -163,23 +153,17 @@ pub(crate) async fn finish(
     Ok(())
 }
 
+async fn commit_suspension(store: &Store) -> Result<(), ProposeError> {
+    store.update(|state| Ok(Update::in_parts(Actor::Operator, plan_suspension(state)))).await
+}
+
 /// Call it in the new epoch, because a node that knows a later state responds only then.
 async fn commit_copy_search(store: &Store, own: NodeId) -> Result<()> {
-    loop {
+    let update = store.update_async(|_| async move {
         let state = store.linearizable().await.context("could not read the state")?;
-        let changes = start_copy_search(&state, own);
-        if changes.is_empty() {
-            return Ok(());
-        }
-
-        match store.propose_in_parts(Actor::Operator, changes).await {
-            Ok(()) => return Ok(()),
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "an object changed concurrently; retrying");
-            }
-            Err(error) => return Err(error).context("could not start the search for volumes"),
-        }
-    }
+        anyhow::Ok(Update::in_parts(Actor::Operator, start_copy_search(&state, own)))
+    });
+    update.await.context("could not start the search for volumes")
 }
 
 /// Plans the node roles and the epoch of the new cluster.

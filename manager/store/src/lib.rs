@@ -15,6 +15,7 @@
 //! - `version_gate.rs` decides whether the releases of the managers allow a new kind, a new label
 //!   or a join. For a batch that needs more than `Cluster::min_release`, the leader queries
 //!   `MemberStatus::version` of all voters and learners.
+//! - `update.rs` is the one loop that plans a write again after a conflict.
 //! - `barrier.rs` keeps a leader that resumes its term from overlooking its own proposals.
 //! - `peer/latency.rs` lets the timeouts between managers grow with the round trip to the nearest
 //!   majority.
@@ -33,6 +34,7 @@ pub mod outbound_tls;
 pub mod peer;
 pub mod sessions;
 mod store;
+mod update;
 pub mod version_gate;
 
 /// The wall-clock time.
@@ -42,6 +44,7 @@ pub fn now() -> swarm_types::Timestamp {
 }
 
 pub use store::{
-    BatchTooLarge, CONFLICT_RETRIES_MAX, Committed, EncodedBatch, Leadership, Log, LogFuture, Peer,
-    ProposeError, Publisher, READ_TIMEOUT, ReadError, Store, testing,
+    BatchTooLarge, Committed, EncodedBatch, Leadership, Log, LogFuture, Peer, ProposeError,
+    Publisher, READ_TIMEOUT, ReadError, Store, testing,
 };
+pub use update::Update;

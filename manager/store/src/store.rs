@@ -16,8 +16,6 @@ use tokio::sync::{Mutex, MutexGuard, broadcast, watch};
 /// it is partitioned.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How often the dispatcher attempts a write that conflicts with other writes.
-pub const CONFLICT_RETRIES_MAX: usize = 20;
 /// Holds one small object without growing.
 const SMALL_BATCH_BYTES: usize = 1 << 10;
 /// A subscriber that lags by more entries must read the state again.
@@ -83,7 +81,7 @@ pub struct Peer {
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// The state changed concurrently. Read it again and retry.
+    /// The state changed concurrently. [`Store::update`] plans the write again.
     #[error(transparent)]
     Conflict(#[from] Conflict),
     #[error("this manager is not the leader")]

@@ -1,6 +1,7 @@
 //! Attaches standalone containers to cluster networks and detaches them. The leader handles each
 //! request outside its main loop. Any manager resolves network names.
 
+use super::to_response;
 use crate::{networks, now};
 use swarm_planner::attachments::{
     AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network,
@@ -10,8 +11,8 @@ use swarm_protocol::{
     AttachRequest, AttachResponse, DetachRequest, FindNetworkRequest, FindNetworkResponse,
     LeaderResponse, TaskAttachment,
 };
-use swarm_state::Batch;
-use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
+use swarm_state::{Batch, State};
+use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, NodeId};
 use tokio::sync::oneshot;
 
@@ -60,54 +61,47 @@ async fn try_attach(store: &Store, node: NodeId, request: AttachRequest) -> Atta
     let AttachRequest { container, name, network, addresses, aliases } = request;
     let requested = ContainerAttachment { container, name, network, addresses, aliases };
 
-    for _ in 0..CONFLICT_RETRIES_MAX {
-        let plan = match attach_container(
-            &store.state(),
-            node,
-            &requested,
-            now(),
-            &mut rand::random::<[u8; 16]>,
-        ) {
-            Ok(plan) => plan,
-            // A deposed leader that has not noticed may lack the requested network.
-            Err(refused) => match store.linearizable().await {
-                Ok(newest) => match attach_container(
-                    &newest,
-                    node,
-                    &requested,
-                    now(),
-                    &mut rand::random::<[u8; 16]>,
-                ) {
-                    Ok(plan) => plan,
-                    Err(refused) => return AttachResponse::Refused(refused.to_string()),
-                },
-                Err(error) => {
-                    return AttachResponse::Unavailable(format!(
-                        "{refused}, but that is not certain: {error}"
-                    ));
-                }
-            },
-        };
-
-        let batch = Batch {
-            by: Actor::Planner,
-            guards: plan.guards.clone(),
-            changes: plan.changes.clone(),
-        };
-        if batch.changes.is_empty() {
-            return attached(plan, &requested);
+    match store.update_async(|state| plan_attachment(store, state, node, &requested)).await {
+        Ok(response) => response,
+        Err(ProposeError::Conflict(_)) => {
+            AttachResponse::Unavailable("the network kept changing".into())
         }
+        Err(error) => AttachResponse::Unavailable(error.to_string()),
+    }
+}
 
-        match store.propose(batch).await {
-            Ok(_) => return attached(plan, &requested),
-            Err(ProposeError::Conflict(conflict)) => {
-                tracing::debug!(%conflict, "an attachment conflicted with another write; retrying")
+async fn plan_attachment(
+    store: &Store,
+    state: State,
+    node: NodeId,
+    requested: &ContainerAttachment,
+) -> Result<Update<AttachResponse>, ProposeError> {
+    let plan_on = |state: State| {
+        attach_container(&state, node, requested, now(), &mut rand::random::<[u8; 16]>)
+    };
+    let planned = match plan_on(state) {
+        Ok(plan) => Ok(plan),
+        // A deposed leader that has not noticed may lack the requested network.
+        Err(refused) => match store.linearizable().await {
+            Ok(newest) => plan_on(newest),
+            Err(error) => {
+                let reason = format!("{refused}, but that is not certain: {error}");
+                return Ok(Update::Done(AttachResponse::Unavailable(reason)));
             }
-            Err(error) => return AttachResponse::Unavailable(error.to_string()),
-        }
+        },
+    };
+    let plan = match planned {
+        Ok(plan) => plan,
+        Err(refused) => return Ok(Update::Done(AttachResponse::Refused(refused.to_string()))),
+    };
+
+    if plan.changes.is_empty() {
+        return Ok(Update::Done(attached(plan, requested)));
     }
 
-    AttachResponse::Unavailable("the network kept changing".into())
+    let batch =
+        Batch { by: Actor::Planner, guards: plan.guards.clone(), changes: plan.changes.clone() };
+    Ok(Update::Commit(batch, attached(plan, requested)))
 }
 
 fn attached(plan: AttachPlan, requested: &ContainerAttachment) -> AttachResponse {
@@ -126,22 +120,12 @@ fn attached(plan: AttachPlan, requested: &ContainerAttachment) -> AttachResponse
 }
 
 async fn try_detach(store: &Store, node: NodeId, request: &DetachRequest) -> LeaderResponse {
-    for _ in 0..CONFLICT_RETRIES_MAX {
-        let changes = detach_containers(&store.state(), node, |task| match request {
+    let update = store.update(|state| {
+        let changes = detach_containers(state, node, |task| match request {
             DetachRequest::One(removed) => task == *removed,
             DetachRequest::AllBut(kept) => !kept.contains(&task),
         });
-        if changes.is_empty() {
-            return LeaderResponse::Done;
-        }
-
-        match store.propose_in_parts(Actor::Planner, changes).await {
-            Ok(()) => return LeaderResponse::Done,
-            Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return LeaderResponse::NotLeader,
-            Err(error) => return LeaderResponse::Failed(error.to_string()),
-        }
-    }
-
-    LeaderResponse::Failed("the node's attachments kept changing".into())
+        Ok(Update::in_parts(Actor::Planner, changes))
+    });
+    to_response(update.await, "the node's attachments")
 }

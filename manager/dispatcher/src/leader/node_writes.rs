@@ -8,6 +8,7 @@ use super::{
     host_choice::{Candidate, record_copy},
     liveness::{DownCause, Liveness},
     node_claims::restrict_claims,
+    to_response,
 };
 use crate::now;
 use futures_util::future::BoxFuture;
@@ -18,7 +19,7 @@ use std::{
 };
 use swarm_protocol::{CloseReason, HostStanding, LeaderResponse};
 use swarm_state::{Change, Node, Object};
-use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
+use swarm_store::{Store, Update};
 use swarm_types::{
     Actor, EpochClaim, NodeDescription, NodeId, NodeState, Timestamp, causes::NodeCauses,
     hosts::HostAddress,
@@ -234,8 +235,7 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
         return (LeaderResponse::Failed(error.to_string()), removed);
     }
 
-    for _ in 0..CONFLICT_RETRIES_MAX {
-        let state = store.state();
+    let update = store.update(|state| {
         let at = now();
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
         removed.clear();
@@ -263,22 +263,14 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
         }
 
         nodes.retain(|id, node| state.node(*id).is_none_or(|stored| **stored != *node));
-        if nodes.is_empty() {
-            return (LeaderResponse::Done, removed);
-        }
 
-        let update = |mut node: Node| {
+        let to_change = |mut node: Node| {
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
-        let changes = nodes.into_values().map(update).collect();
-        match store.propose_in_parts(Actor::Operator, changes).await {
-            Ok(()) => return (LeaderResponse::Done, removed),
-            Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return (LeaderResponse::NotLeader, removed),
-            Err(error) => return (LeaderResponse::Failed(error.to_string()), removed),
-        }
-    }
+        Ok(Update::in_parts(Actor::Operator, nodes.into_values().map(to_change).collect()))
+    });
 
-    (LeaderResponse::Failed("the nodes kept changing".into()), removed)
+    let response = to_response(update.await, "the nodes");
+    (response, removed)
 }

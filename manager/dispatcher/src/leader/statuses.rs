@@ -3,11 +3,11 @@
 //! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even
 //! if different managers forward them.
 
+use super::to_response;
 use crate::now;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_protocol::{LeaderResponse, StatusReport};
-use swarm_state::Conflict;
-use swarm_store::{CONFLICT_RETRIES_MAX, ProposeError, Store};
+use swarm_store::{Store, Update};
 use swarm_types::{Actor, NodeId, TaskId, TaskStatus};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -72,36 +72,17 @@ async fn commit_reports(store: &Store, requests: &mut [StatusRequest]) -> Leader
         by_node.entry(request.node_id).or_default().extend(reports);
     }
 
-    for _ in 0..CONFLICT_RETRIES_MAX {
-        let state = store.state();
+    let update = store.update(|state| {
         let mut changes = Vec::new();
         for (node_id, reports) in &by_node {
             let recorded =
-                swarm_planner::task_reports::record_statuses(&state, *node_id, reports, now());
+                swarm_planner::task_reports::record_statuses(state, *node_id, reports, now());
             for refusal in &recorded.refused {
                 tracing::debug!(node = %node_id, ?refusal, "status refused");
             }
             changes.extend(recorded.changes);
         }
-        if changes.is_empty() {
-            return LeaderResponse::Done;
-        }
-
-        match store.propose_in_parts(Actor::Agent, changes).await {
-            Ok(()) => return LeaderResponse::Done,
-            Err(ProposeError::Conflict(Conflict::Transition { task, from, to })) => {
-                tracing::warn!(
-                    %task,
-                    %from,
-                    %to,
-                    "a status report contains an invalid task state transition"
-                );
-            }
-            Err(ProposeError::Conflict(_)) => {}
-            Err(ProposeError::NotLeader(_)) => return LeaderResponse::NotLeader,
-            Err(error) => return LeaderResponse::Failed(error.to_string()),
-        }
-    }
-
-    LeaderResponse::Failed("the tasks kept changing".into())
+        Ok(Update::in_parts(Actor::Agent, changes))
+    });
+    to_response(update.await, "the tasks")
 }

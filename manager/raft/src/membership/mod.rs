@@ -28,7 +28,7 @@ use swarm_pki::ClockFault;
 use swarm_protocol::{MemberStatus, RaftJoinRequest, calls};
 use swarm_state::{Batch, Change, Event, Key, Node, Object};
 use swarm_store::{
-    Committed, Leadership, Peer, ProposeError, Store,
+    Committed, Leadership, Peer, ProposeError, Store, Update,
     version_gate::{ManagerTooOld, check_joining_manager, check_new_member},
 };
 use swarm_types::{Actor, NodeId, RemoteManager, Role, Timestamp, Version};
@@ -43,8 +43,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limits the retries of a node update after conflicts.
-const UPDATE_ATTEMPTS_MAX: usize = 10;
 
 /// A manager could not be added or removed.
 #[derive(Debug, thiserror::Error)]
@@ -522,8 +520,7 @@ impl Membership {
         now: Timestamp,
         change: impl Fn(&mut Node),
     ) -> Result<(), MembershipError> {
-        for _ in 0..UPDATE_ATTEMPTS_MAX {
-            let state = self.store.state();
+        let update = self.store.update(|state| {
             let Some(stored) = state.node(node_id) else {
                 return Err(MembershipError::UnknownNode(node_id));
             };
@@ -531,7 +528,7 @@ impl Membership {
             let mut node = (**stored).clone();
             change(&mut node);
             if node == **stored {
-                return Ok(());
+                return Ok(Update::Done(()));
             }
 
             if node.api.spec != stored.api.spec {
@@ -541,14 +538,9 @@ impl Membership {
 
             let change = Change::update(Object::Node(Arc::new(node)));
             let batch = Batch { by: Actor::Operator, guards: vec![], changes: vec![change] };
-            match self.store.propose(batch).await {
-                Ok(_) => return Ok(()),
-                Err(ProposeError::Conflict(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-
-        Err(MembershipError::Raft(format!("node {node_id} kept changing")))
+            Ok(Update::Commit(batch, ()))
+        });
+        update.await
     }
 }
 
