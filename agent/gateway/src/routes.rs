@@ -425,7 +425,7 @@ mod tests {
     fn the_openapi_file_lists_exactly_the_own_endpoints() {
         let text =
             include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/openapi.yaml"));
-        let document: serde_json::Value = serde_norway::from_str(text).expect("valid YAML");
+        let document: serde_json::Value = serde_saphyr::from_str(text).expect("valid YAML");
         let mut documented = ["init", "join", "leave", "unlock"]
             .map(|of_docker| format!("POST /swarm/{of_docker}"))
             .to_vec();

@@ -4,10 +4,9 @@
 use crate::lenient_syntax::{new_parser, to_strict_yaml};
 use crate::node::scalar;
 use crate::plain_scalar;
+use crate::value::{Mapping, TaggedValue, Value};
 use crate::work_budget::{Budget, VALUE_COST, text_cost};
-use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
-use serde_norway::value::TaggedValue;
-use serde_norway::{Mapping, Value};
+use serde_saphyr::granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput, Tag};
 use std::collections::BTreeMap;
 
 /// Limits the nesting, also through aliases. Each level recurses.
@@ -101,8 +100,10 @@ impl<'a> ValueDecoder<'a> {
                 (self.decode_scalar(value, style, tag.as_deref(), mark)?, anchor_id)
             }
             Event::SequenceStart { anchor_id, .. } => (
-                std::iter::from_fn(|| self.next_value(depth + 1).transpose())
-                    .collect::<Result<_, _>>()?,
+                Value::Sequence(
+                    std::iter::from_fn(|| self.next_value(depth + 1).transpose())
+                        .collect::<Result<_, _>>()?,
+                ),
                 anchor_id,
             ),
             Event::MappingStart { anchor_id, .. } => {
@@ -113,10 +114,7 @@ impl<'a> ValueDecoder<'a> {
 
         self.anchors.insert(*anchor_id, first_index);
         Ok(Some(match event.tag().filter(|tag| tag.handle() == "!") {
-            Some(tag) => Value::Tagged(Box::new(TaggedValue {
-                tag: serde_norway::value::Tag::new(tag.to_string()),
-                value,
-            })),
+            Some(tag) => Value::Tagged(Box::new(TaggedValue { tag: tag.to_string(), value })),
             None => value,
         }))
     }

@@ -2,7 +2,7 @@
 //! tabs that indent inside brackets.
 
 use crate::work_budget::Budget;
-use granit_parser::{ErrorKind, Parser, ScanError, StrInput};
+use serde_saphyr::granit_parser::{self, ErrorKind, Parser, ScanError, StrInput};
 
 /// Each correction scans the text again.
 const COST_PER_BYTE: usize = 8;

@@ -2,7 +2,8 @@
 
 use crate::ComposeError;
 use crate::error::Result;
-use serde_norway::{Mapping, Value};
+use crate::number::Number;
+use crate::value::{Mapping, Value};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone)]
@@ -102,9 +103,7 @@ impl<'a> Node<'a> {
     /// Also accepts a numeric string.
     pub(crate) fn integer<T: TryFrom<i128>>(&self) -> Result<T> {
         let number = match self.value {
-            Value::Number(number) => {
-                number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from))
-            }
+            Value::Number(Number::Integer(number)) => Some(*number),
             Value::String(text) => text.trim().parse().ok(),
             _ => None,
         };
@@ -114,7 +113,7 @@ impl<'a> Node<'a> {
     /// Also accepts a numeric string.
     pub(crate) fn float(&self) -> Result<f64> {
         let number = match self.value {
-            Value::Number(number) => number.as_f64(),
+            Value::Number(number) => Some(number.to_float()),
             Value::String(text) => text.trim().parse().ok(),
             _ => None,
         };
@@ -201,7 +200,7 @@ mod tests {
     use super::*;
 
     fn value(text: &str) -> Value {
-        serde_norway::from_str(text).expect("the YAML is valid")
+        crate::parse_yaml(text).expect("the YAML is valid")
     }
 
     #[test]

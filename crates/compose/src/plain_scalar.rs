@@ -1,7 +1,8 @@
 //! Decides what an unquoted YAML scalar means. Docker reads more spellings as numbers than YAML 1.2
 //! does.
 
-use serde_norway::Value;
+use crate::number::Number;
+use crate::value::Value;
 
 /// The maps whose values Docker converts to strings.
 const STRING_MAPS: [&str; 6] =
@@ -37,10 +38,10 @@ fn resolve_number(path: &[String], text: &str) -> Option<Value> {
     match path.get(2..).unwrap_or_default() {
         [.., map, _] if STRING_MAPS.contains(&map.as_str()) => Some(number.into()),
         keys if keys.iter().any(|key| INTEGER_OPTIONS.contains(&key.as_str())) => {
-            number.parse().ok().map(Value::Number)
+            Number::parse(&number).map(Value::Number)
         }
         // YAML 1.2 keeps the spelling of `0755` in a command, where Docker accepts no number.
-        _ => text.parse().ok().map(Value::Number),
+        _ => Number::parse(text).map(Value::Number),
     }
 }
 

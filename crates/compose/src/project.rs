@@ -4,7 +4,7 @@ use crate::LoadOptions;
 use crate::dialect::DialectDifferences;
 use crate::error::Result;
 use crate::node::Node;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 

@@ -7,8 +7,8 @@ use crate::project::binds_device;
 use crate::short::volume::IGNORED_OPTIONS;
 use crate::stack::build::is_remote_context;
 use crate::stack::{context::external, environment, ports, unsupported};
+use crate::value::{Mapping, Value};
 use crate::{Dialect, LoadOptions, Project, yaml};
-use serde_norway::{Mapping, Value};
 
 impl Project {
     /// Renders one compose file in the layout of `docker stack config`. The file yields the same
@@ -79,8 +79,8 @@ fn resolve_service(
 
     let Value::Mapping(service) = value else { return Ok(()) };
     if let Some(variables) = variables {
-        service.remove("env_file");
-        service.remove("environment");
+        service.swap_remove("env_file");
+        service.swap_remove("environment");
         let pairs = variables
             .into_iter()
             .map(|(key, value)| (key.into(), value.map_or(Value::Null, Value::from)));
@@ -120,12 +120,12 @@ fn resolve_service(
 
     // These options have no effect, and older parsers reject them.
     for mount in items(service, "volumes") {
-        mount.remove(IGNORED_OPTIONS);
+        mount.swap_remove(IGNORED_OPTIONS);
         for section in ["bind", "volume"] {
             let Some(Value::Mapping(options)) = mount.get_mut(section) else { continue };
-            options.remove("selinux");
+            options.swap_remove("selinux");
             if options.is_empty() {
-                mount.remove(section);
+                mount.swap_remove(section);
             }
         }
     }
@@ -141,7 +141,7 @@ fn resolve_service(
                 *port = text.into()
             }
             Some(_) => {}
-            None => drop(port.as_mapping_mut().and_then(|port| port.remove("host_ip"))),
+            None => drop(port.as_mapping_mut().and_then(|port| port.swap_remove("host_ip"))),
         }
     }
 
@@ -163,7 +163,7 @@ fn restore_short_form(dependencies: &mut Value) {
     if let Some(entries) =
         dependencies.as_mapping().filter(|entries| entries.values().all(Value::is_null))
     {
-        *dependencies = entries.keys().cloned().collect();
+        *dependencies = Value::Sequence(entries.keys().cloned().collect());
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::ComposeError;
 use crate::error::Result;
 use crate::short::port::range;
-use serde_norway::Value;
+use crate::value::Value;
 
 /// Covers a value, its copies and its key path.
 pub(crate) const VALUE_COST: usize = 256;
@@ -52,7 +52,7 @@ pub(crate) fn copy_cost(value: &Value) -> usize {
         Value::String(text) => text.len(),
         Value::Sequence(items) => items.iter().map(copy_cost).sum(),
         Value::Mapping(map) => map.keys().chain(map.values()).map(copy_cost).sum(),
-        Value::Tagged(tagged) => tagged.tag.to_string().len() + copy_cost(&tagged.value),
+        Value::Tagged(tagged) => tagged.tag.len() + copy_cost(&tagged.value),
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     };
     VALUE_COST + inner

@@ -2,8 +2,8 @@
 //! ambiguous strings.
 
 use crate::node::scalar;
-use crate::plain_scalar;
-use serde_norway::{Mapping, Value};
+use crate::quoting::quote_if_needed;
+use crate::value::{Mapping, Value};
 
 const INDENT: usize = 2;
 
@@ -66,12 +66,7 @@ fn map(out: &mut String, indent: usize, path: &[&str], map: &Mapping) {
             out.extend(std::iter::repeat_n(' ', indent));
         }
 
-        let key = if name.contains('\n') {
-            quoted(name)
-        } else {
-            format_scalar(&Value::from(name.as_str()), indent)
-        };
-        out.push_str(&key);
+        out.push_str(&quote_if_needed(name));
         out.push(':');
         value(out, indent, &[path, &[name.as_str()]].concat(), inner);
     }
@@ -116,22 +111,22 @@ fn list(out: &mut String, indent: usize, path: &[&str], items: &[Value]) {
 
 /// Formats a scalar or an empty collection. Multi-line strings are indented relative to `indent`.
 fn format_scalar(value: &Value, indent: usize) -> String {
-    let Value::String(text) = value else { return one_line(value) };
-    if text.contains('\n') {
-        // A block scalar cannot represent leading whitespace or trailing blank lines without extra
-        // indicators.
-        let is_block = !text.starts_with([' ', '\t', '\n'])
-            && !text.ends_with("\n\n")
-            && !text.chars().any(|c| c.is_control() && c != '\n');
-        return if is_block { block(text, indent + INDENT) } else { quoted(text) };
+    match value {
+        Value::String(text) if fits_block(text) => block(text, indent + INDENT),
+        Value::String(text) => quote_if_needed(text),
+        Value::Sequence(_) => "[]".to_owned(),
+        Value::Mapping(_) => "{}".to_owned(),
+        _ => scalar(value).unwrap_or_else(|| "null".to_owned()),
     }
-
-    if is_ambiguous(text) { quoted(text) } else { one_line(value) }
 }
 
-fn one_line(value: &Value) -> String {
-    let written = serde_norway::to_string(value).unwrap_or_default();
-    written.trim_end_matches('\n').to_owned()
+/// A block scalar cannot represent leading whitespace or trailing blank lines without extra
+/// indicators.
+fn fits_block(text: &str) -> bool {
+    text.contains('\n')
+        && !text.starts_with([' ', '\t', '\n'])
+        && !text.ends_with("\n\n")
+        && !text.chars().any(|c| c.is_control() && c != '\n')
 }
 
 fn block(text: &str, indent: usize) -> String {
@@ -150,49 +145,15 @@ fn block(text: &str, indent: usize) -> String {
     written
 }
 
-/// Whether a YAML parser could read the unquoted text as a number, a boolean, a time or null.
-fn is_ambiguous(text: &str) -> bool {
-    const BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
-    let is_plain =
-        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._:~".contains(&byte));
-    let is_sexagesimal = text.contains(':')
-        && text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._:".contains(&byte));
-    let is_octal = text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_date = text.split_once('-').is_some_and(|(year, rest)| {
-        year.len() == 4 && year.parse::<u16>().is_ok() && rest.contains('-')
-    });
-
-    is_date
-        || is_plain
-            && (is_sexagesimal
-                || is_octal
-                || plain_scalar::number_text(text).is_some()
-                || BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean))
-                || !plain_scalar::resolve(&[], text).is_string())
-}
-
-fn quoted(text: &str) -> String {
-    let mut written = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => written.extend(['\\', c]),
-            '\n' => written.push_str("\\n"),
-            c if c.is_control() => written.push_str(&format!("\\U{:08X}", u32::from(c))),
-            c => written.push(c),
-        }
-    }
-    written.push('"');
-    written
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::number::Number;
     use proptest::prelude::*;
 
     #[test]
     fn layout_matches_docker() {
-        let root: Mapping = serde_norway::from_str(
+        let root = crate::parse_yaml(
             "{volumes: {v: {}}, services: {w: {user: '1:0', tty: true, n: null, hostname: '0644', healthcheck: {A_B: 1, AA: 2}, ports: [{target: 80, mode: host}], script: \"a\\n\\n b\\n\",
               command: ['yes', '3.10', a b, '{{.Node.ID}}', ''], deploy: {labels: {a: 'true'}, replicas: 2}}}, version: '3.8'}",
         )
@@ -227,7 +188,7 @@ services:
 volumes:
   v: {}
 "#;
-        assert_eq!(text(&root), expected);
+        assert_eq!(text(root.as_mapping().unwrap()), expected);
     }
 
     fn any_value() -> impl Strategy<Value = Value> {
@@ -235,7 +196,7 @@ volumes:
         let leaf = prop_oneof![
             text.prop_map(Value::from),
             any::<bool>().prop_map(Value::from),
-            any::<i64>().prop_map(Value::from)
+            any::<i64>().prop_map(|number| Value::Number(Number::Integer(number.into())))
         ];
         leaf.prop_recursive(4, 24, 4, move |inner| {
             prop_oneof![

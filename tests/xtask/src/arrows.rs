@@ -81,7 +81,8 @@ const ONLY: &[(&str, &[&str])] = &[
 
 /// External crates that no crate of the workspace depends on directly, each with the choice that
 /// does the same job.
-const REPLACED: &[(&str, &str)] = &[("parking_lot", "the locks of std")];
+const REPLACED: &[(&str, &str)] =
+    &[("parking_lot", "the locks of std"), ("granit-parser", "serde_saphyr::granit_parser")];
 
 #[derive(Debug, Default)]
 struct Graph {

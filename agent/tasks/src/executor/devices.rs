@@ -6,7 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
 use serde::Deserialize;
-use serde_norway::Value;
+use serde_json::Value;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -79,7 +79,7 @@ fn read_spec(file: &Path) -> Result<CdiSpec, Box<dyn Error>> {
     }
 
     let bytes = fs::read(file)?;
-    Ok(serde_json::from_slice(&bytes).or_else(|_| serde_norway::from_slice(&bytes))?)
+    Ok(serde_json::from_slice(&bytes).or_else(|_| serde_saphyr::from_slice(&bytes))?)
 }
 
 /// Names with equal edits mean one device. The name `all` is a device only if its kind has no
@@ -109,7 +109,7 @@ fn group_cdi_names(
 
 /// The engine also lists a device that is unplugged.
 fn has_device_nodes(edits: &Value) -> bool {
-    let nodes = edits["deviceNodes"].as_sequence().into_iter().flatten();
+    let nodes = edits["deviceNodes"].as_array().into_iter().flatten();
     nodes
         .filter_map(|node| node["hostPath"].as_str().or(node["path"].as_str()))
         .all(|path| Path::new(path).exists())

@@ -4,7 +4,7 @@
 use crate::LoadOptions;
 use crate::node::{Node, scalar};
 use crate::stack::environment;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -51,8 +51,8 @@ impl MergeStep<'_> {
             BTreeSet::from_iter(items().map(|item| scalar(&item[key]))).len() < items().count()
         };
         let is_empty = self.over == ""
-            || *self.over == false
-            || self.over == 0
+            || *self.over == Value::Bool(false)
+            || *self.over == Value::from(0_u32)
             || self.over.as_sequence().is_some_and(Vec::is_empty);
 
         let (differs, reason) = match path {

@@ -5,7 +5,7 @@
 
 use crate::Lookup;
 use crate::node::scalar;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 
 /// The tools differ in aliases, in the identity of a secret or config, and in a key without a
 /// value.
@@ -159,7 +159,7 @@ fn target_below(default_dir: &str, file: &Value) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::load::tests::load_texts;
-    use serde_norway::Value;
+    use crate::value::Value;
 
     fn merged(base: &str, over: &str) -> Value {
         load_texts(&[base, over]).expect("the input is valid").tree["services"]["w"].clone()
@@ -173,7 +173,7 @@ mod tests {
             "services: {w: {image: b, command: y z, environment: [B=3], ports: ['80:80', '81:81'], dns: [2.2.2.2], volumes: ['b:/x'],
               ulimits: {nofile: 3}}}",
         );
-        let expected: Value = serde_norway::from_str(
+        let expected = crate::parse_yaml(
             "{image: b, command: [y, z], environment: {A: '1', B: '3'}, dns: [1.1.1.1, 2.2.2.2],
               ports: [{mode: ingress, target: 80, published: 80, protocol: tcp}, {mode: ingress, target: 81, published: 81, protocol: tcp}],
               volumes: [{type: volume, source: b, target: /x}], ulimits: {core: 0, nofile: 3}}",
@@ -189,7 +189,7 @@ mod tests {
             "services: {command: {tty: true, ports: ['80:8080', '81']}}",
         ];
         let base = load_texts(&files).expect("the input is valid").tree;
-        let expected: Value = serde_norway::from_str(
+        let expected = crate::parse_yaml(
             "{image: a, tty: true, ports: [{mode: ingress, target: 8080, published: 80, protocol: tcp}, {mode: ingress, target: 81, protocol: tcp}]}",
         )
         .expect("the YAML is valid");
@@ -204,7 +204,7 @@ mod tests {
         );
         assert_eq!(
             web,
-            serde_norway::from_str::<Value>("{image: a, environment: {}, dns: [2.2.2.2]}")
+            crate::parse_yaml("{image: a, environment: {}, dns: [2.2.2.2]}")
                 .expect("the YAML is valid")
         );
     }

@@ -21,13 +21,13 @@ pub use variables::read_variable;
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::project::clean_path;
+use crate::value::{Mapping, Value};
 use crate::work_budget::{copy_cost, merge_cost};
 use crate::{ComposeError, Dialect, LoadOptions, Project};
 use docker_stack::{MergeStep, environment_differences};
 use merge::MergeRules;
 use parse::{Document, VERSION, parse};
 use rebase::PathPrefix;
-use serde_norway::{Mapping, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tags::apply_resets;
@@ -230,7 +230,7 @@ impl ProjectLoader<'_> {
         let mut document = parse(&source.name, &source.text, self.scope, self.warnings)?;
 
         // The including file wins, and then the earlier entry.
-        let include = document.tree.remove("include").unwrap_or_default();
+        let include = document.tree.swap_remove("include").unwrap_or_default();
         for entry in Node::new("include", &include).items()? {
             self.warnings.needs_compose = true;
             let included = self.load_included(source, &entry, visited)?;
@@ -358,7 +358,8 @@ impl ProjectLoader<'_> {
         }
 
         let mut service = service.clone();
-        let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else {
+        let Some(extends) = service.swap_remove("extends").filter(|extends| !extends.is_null())
+        else {
             return Ok(service);
         };
         self.warnings.needs_compose = true;
@@ -518,7 +519,7 @@ mod tests {
             budget: crate::Budget::default(),
         };
         let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
-        Ok(serde_norway::to_string(&project.tree["services"]).expect("writing succeeds"))
+        Ok(crate::yaml::text(&project.tree))
     }
 
     #[test]

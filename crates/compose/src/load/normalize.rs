@@ -5,7 +5,7 @@ use crate::ComposeError;
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::short::{port, volume};
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 
 /// Maps that may be written as lists of `KEY=VALUE`.
 const PAIRS: [&str; 4] = ["environment", "labels", "sysctls", "annotations"];

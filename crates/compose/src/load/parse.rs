@@ -7,10 +7,11 @@ use super::variables::VariableScope;
 use super::warnings::LoadWarnings;
 use crate::error::{IGNORING_UNSUPPORTED, Result};
 use crate::node::{Node, scalar};
+use crate::value::{Mapping, Value};
 use crate::words::{split_words, split_words_as};
 use crate::work_budget::{port_ranges_cost, scan_cost};
 use crate::{ComposeError, Dialect, decode};
-use serde_norway::{Mapping, Value};
+use serde_saphyr::granit_parser::ScanError;
 
 /// The newest schema version, and the default.
 pub(super) const VERSION: &str = "3.13";
@@ -44,7 +45,7 @@ pub(super) fn parse(
     let budget = scope.options.budget;
     budget.charge(|| scan_cost(text))?;
 
-    let yaml = |error: granit_parser::ScanError| ComposeError::Yaml {
+    let yaml = |error: ScanError| ComposeError::Yaml {
         file: file.to_owned(),
         reason: format!(
             "{} at line {} column {}",
@@ -71,16 +72,16 @@ pub(super) fn parse(
         version(given_version).inspect_err(|_| warnings.dialect_differences.add("version"))?;
 
     let Value::Mapping(mut tree) = value else { unreachable!("it was a mapping above") };
-    tree.remove("version");
+    tree.swap_remove("version");
     if scope.is_compose() {
-        tree.remove("name");
+        tree.swap_remove("name");
     }
     let ignored: Vec<&str> =
-        IGNORED.into_iter().filter(|key| tree.remove(*key).is_some()).collect();
+        IGNORED.into_iter().filter(|key| tree.swap_remove(*key).is_some()).collect();
 
     let mut resets = Mapping::new();
     for section in SECTIONS {
-        let mut part = tree.remove(section).unwrap_or_default();
+        let mut part = tree.swap_remove(section).unwrap_or_default();
         let is_reset = matches!(&part, Value::Tagged(tagged) if tagged.tag == "!reset");
         resets.insert(section.into(), extract_resets(section, &mut part, warnings));
         if is_reset || part.is_null() {
@@ -151,8 +152,6 @@ pub fn parse_yaml(text: &str) -> std::result::Result<Value, String> {
 }
 
 /// Applies YAML merge keys (`<<`). A map's own keys win, then the keys of earlier merged maps.
-///
-/// `Value::apply_merge` is not enough, because it leaves a `<<` inside a merged map unresolved.
 fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> {
     match value {
         Value::Sequence(items) => items.iter_mut().try_for_each(apply_merge_keys),
@@ -161,7 +160,7 @@ fn apply_merge_keys(value: &mut Value) -> std::result::Result<(), &'static str> 
             // This includes the value of `<<`, which is therefore resolved before it is merged.
             map.values_mut().try_for_each(apply_merge_keys)?;
 
-            let merged = match map.remove("<<") {
+            let merged = match map.swap_remove("<<") {
                 None => return Ok(()),
                 Some(Value::Sequence(maps)) => maps,
                 Some(one) => vec![one],
@@ -254,10 +253,9 @@ x-c: &c {<<: [{user: c}, *b], init: true}
 services: {s: {<<: *c, init: false, deploy: {<<: {<<: {replicas: 2}}}}}
 ";
         let document = load_texts(&[text]).expect("the input is valid");
-        let expected: Value = serde_norway::from_str(
-            "{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}",
-        )
-        .expect("the YAML is valid");
+        let expected =
+            crate::parse_yaml("{tty: true, image: b, user: c, init: false, deploy: {replicas: 2}}")
+                .expect("the YAML is valid");
         assert_eq!(document.tree["services"]["s"], expected);
         assert_eq!(
             version_of("services: {s: {<<: [a]}}"),

@@ -3,7 +3,7 @@
 
 use crate::project::{binds_device, clean_path};
 use crate::stack::build::is_remote_context;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 use std::path::{Path, PathBuf};
 
 pub(super) struct PathPrefix<'a> {

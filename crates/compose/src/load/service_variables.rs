@@ -6,7 +6,7 @@ use super::warnings::LoadWarnings;
 use crate::error::Result;
 use crate::node::{Node, scalar};
 use crate::stack::environment::{self, EnvFile};
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 use std::path::Path;
 
 /// Gives the bare keys their values.

@@ -3,7 +3,7 @@
 
 use super::warnings::LoadWarnings;
 use crate::node::scalar;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 
 /// Removes all tags below `value`, and the values with `!reset`. Returns the tagged keys as nested
 /// maps that end in `true`.
@@ -40,7 +40,7 @@ pub(super) fn extract_resets(path: &str, value: &mut Value, warnings: &mut LoadW
         }
         is_kept
     };
-    let mut indexes = 0_usize..;
+    let mut indexes = 0_u32..;
     match value {
         Value::Mapping(map) => map.retain(|key, inner| visit(key.clone(), inner)),
         Value::Sequence(items) => {

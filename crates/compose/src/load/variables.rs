@@ -6,9 +6,9 @@ use super::interpolate::Expansion;
 use super::warnings::LoadWarnings;
 use crate::error::Result;
 use crate::node::scalar;
+use crate::value::{Mapping, Value};
 use crate::work_budget::VALUE_COST;
 use crate::{ComposeError, Dialect, LoadOptions};
-use serde_norway::{Mapping, Value};
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 

@@ -2,7 +2,7 @@
 
 use crate::ComposeError;
 use crate::node::Node;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 use std::ops::RangeInclusive;
 use swarm_types::{PortConfig, PortProtocol, PublishMode};
 

@@ -2,7 +2,7 @@
 
 use crate::ComposeError;
 use crate::node::Node;
-use serde_norway::{Mapping, Value};
+use crate::value::{Mapping, Value};
 
 /// The key of the long syntax that holds the options without effect, for the warning.
 pub(crate) const IGNORED_OPTIONS: &str = "x-ignored-options";
@@ -56,7 +56,7 @@ fn apply(map: &mut Mapping, bind: bool, option: &str) {
 
     match option {
         "ro" => drop(map.insert("read_only".into(), true.into())),
-        "rw" => drop(map.remove("read_only")),
+        "rw" => drop(map.swap_remove("read_only")),
         "nocopy" if !bind => within("volume", "nocopy", true.into()),
         propagation if bind && PROPAGATIONS.contains(&propagation) => {
             within("bind", "propagation", propagation.into())
@@ -76,45 +76,30 @@ fn apply(map: &mut Mapping, bind: bool, option: &str) {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> String {
-        let value = Value::from(text);
-        match to_long_syntax(&Node::new("v", &value)) {
-            Ok(long) => serde_norway::to_string(&long)
-                .expect("writing succeeds")
-                .trim_end()
-                .replace('\n', " "),
-            Err(error) => error.to_string(),
-        }
+    fn read(text: &str) -> Result<Value, String> {
+        to_long_syntax(&Node::new("v", &text.into())).map_err(|error| error.to_string())
     }
 
     #[test]
     fn short_mounts_are_read() {
-        assert_eq!(read("/data"), "type: volume target: /data");
-        assert_eq!(read("db:/data:ro"), "type: volume source: db target: /data read_only: true");
-        assert_eq!(
-            read("./conf:/etc/conf:rshared"),
-            "type: bind source: ./conf target: /etc/conf bind:   propagation: rshared"
-        );
-        assert_eq!(
-            read("./a:/b:rshared,z"),
-            "type: bind source: ./a target: /b bind:   propagation: rshared   selinux: z"
-        );
-        assert_eq!(
-            read("db:/data:nocopy"),
-            "type: volume source: db target: /data volume:   nocopy: true"
-        );
-        assert_eq!(
-            read("db:/data:z"),
-            "type: volume source: db target: /data volume:   selinux: z"
-        );
-        assert_eq!(
-            read("./src:/src:cached,ro"),
-            "type: bind source: ./src target: /src read_only: true"
-        );
-        assert_eq!(
-            read("a:/b:xx"),
-            "type: volume source: a target: /b x-ignored-options:   xx: null"
-        );
-        assert_eq!(read("a:/b:c:d"), "v invalid spec: a:/b:c:d: too many colons");
+        for (short, long) in [
+            ("/data", "type: volume, target: /data"),
+            ("db:/data:ro", "type: volume, source: db, target: /data, read_only: true"),
+            (
+                "./conf:/etc/conf:rshared",
+                "type: bind, source: ./conf, target: /etc/conf, bind: {propagation: rshared}",
+            ),
+            (
+                "./a:/b:rshared,z",
+                "type: bind, source: ./a, target: /b, bind: {propagation: rshared, selinux: z}",
+            ),
+            ("db:/data:nocopy", "type: volume, source: db, target: /data, volume: {nocopy: true}"),
+            ("db:/data:z", "type: volume, source: db, target: /data, volume: {selinux: z}"),
+            ("./src:/src:cached,ro", "type: bind, source: ./src, target: /src, read_only: true"),
+            ("a:/b:xx", "type: volume, source: a, target: /b, x-ignored-options: {xx: null}"),
+        ] {
+            assert_eq!(read(short), Ok(crate::parse_yaml(&format!("{{{long}}}")).unwrap()));
+        }
+        assert_eq!(read("a:/b:c:d"), Err("v invalid spec: a:/b:c:d: too many colons".into()));
     }
 }

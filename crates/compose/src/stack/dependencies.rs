@@ -3,6 +3,7 @@
 use super::context::StackContext;
 use crate::error::Result;
 use crate::node::Node;
+use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::deploy::{Dependency, DependencyCondition};
 
@@ -28,9 +29,7 @@ impl<'a> DependencyGraph<'a> {
             let mut entries = Vec::new();
             let mut nodes = entry_nodes(service)?;
             for link in super::compose_keys::aliases::read_links(context, service)? {
-                nodes
-                    .entry(link.service_key)
-                    .or_insert(Node::new(link.node.path, &serde_norway::Value::Null));
+                nodes.entry(link.service_key).or_insert(Node::new(link.node.path, &Value::Null));
             }
 
             for (other, node) in nodes {

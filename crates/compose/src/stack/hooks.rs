@@ -33,7 +33,7 @@ fn convert_hook(context: &StackContext<'_>, entry: &Node<'_>) -> Result<StopHook
     entry.check_keys(&["command", "environment", "privileged", "user", "working_dir"])?;
 
     let command = match entry.get("command") {
-        Some(list) if list.value.is_sequence() => list.texts()?,
+        Some(list) if list.value.as_sequence().is_some() => list.texts()?,
         Some(line) => {
             split_words(&line.text()?).ok_or_else(|| line.invalid("is not a valid command line"))?
         }

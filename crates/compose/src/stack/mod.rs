@@ -24,11 +24,11 @@ pub use payloads::SecretSource;
 
 use crate::error::Result;
 use crate::node::Node;
+use crate::value::Value;
 use crate::{LoadOptions, Project};
 use context::StackContext;
 use dependencies::DependencyGraph;
 use ports::HostAddressPorts;
-use serde_norway::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::ServiceSpec;
 use swarm_types::deploy::{ComposeProject, PullPolicy, StackServiceSpec, StackSpec};

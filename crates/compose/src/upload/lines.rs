@@ -3,9 +3,9 @@
 use super::FILE_NAME;
 use crate::decode::{marked_document, split_mark};
 use crate::error::{IGNORING_ADDRESS, IGNORING_DEPRECATED, IGNORING_UNSUPPORTED};
+use crate::value::Value;
 use crate::work_budget::Budget;
 use crate::{ComposeError, clean_path};
-use serde_norway::Value;
 use std::path::Path;
 use swarm_types::deploy::Diagnostic;
 

@@ -7,10 +7,10 @@ use crate::error::Result;
 use crate::node::Node;
 use crate::options::ReadError;
 use crate::stack::context::external;
+use crate::value::Value;
 use crate::work_budget::{Budget, VALUE_COST, port_ranges_cost, text_cost};
 use crate::{ComposeError, Dialect, LoadOptions, Project, Source, Stack, clean_path, load};
 use lines::LineIndex;
-use serde_norway::Value;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -184,9 +184,9 @@ impl Upload<'_> {
             if let Some(object) = project
                 .tree
                 .get_mut(section)
-                .and_then(|objects| objects.get_mut(&key)?.as_mapping_mut())
+                .and_then(|objects| objects.get_mut(key.as_str())?.as_mapping_mut())
             {
-                object.remove(source);
+                object.swap_remove(source);
                 object.insert("content".into(), "".into());
                 project.warnings.push(format!(
                     "{section}.{key}.{source}: it was not sent, so the {kind} keeps its stored data"

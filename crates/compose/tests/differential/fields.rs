@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) type Fields = BTreeMap<String, String>;
 
 pub(crate) fn parse_fields(yaml: &str) -> Fields {
-    flatten(&[], &serde_norway::from_str(yaml).expect("the output is YAML"))
+    let options =
+        serde_saphyr::options! { strict_booleans: true, leading_zero_numbers_as_strings: true };
+    flatten(&[], &serde_saphyr::from_str_with_options(yaml, options).expect("the output is YAML"))
 }
 
 fn flatten(path: &[&str], value: &Value) -> Fields {

@@ -12,6 +12,7 @@ use super::context::StackContext;
 use super::networks;
 use crate::error::Result;
 use crate::node::Node;
+use crate::value::Value;
 use std::collections::BTreeSet;
 use swarm_types::host_access::HostOption;
 use swarm_types::{ADDRESS_LABEL, RestartCondition, RestartPolicy, ServiceSpec};
@@ -108,7 +109,7 @@ pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Re
 
 /// YAML may parse a bare `no` as a boolean.
 pub(super) fn runs_once(Node { value, .. }: &Node<'_>) -> bool {
-    (value["restart"] == "no" || value["restart"] == false)
+    (value["restart"] == "no" || value["restart"] == Value::Bool(false))
         && value["deploy"]["restart_policy"].is_null()
 }
 

@@ -254,8 +254,10 @@ fn the_generated_files_are_current() {
     const NOTICE: &str =
         "`make reference` generates this file from `manager/api/src/endpoints.rs`.";
     let (document, paths) = &*GENERATED;
-    let sections = ["openapi", "info", "servers", "paths", "components"]
-        .map(|key| serde_norway::to_string(&json!({key: document[key]})).unwrap());
+    let sections = ["openapi", "info", "servers", "paths", "components"].map(|key| {
+        let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
+        serde_saphyr::to_string_with_options(&json!({key: document[key]}), options).unwrap()
+    });
     let paths = format!(
         "//! The paths that Docker lacks. {NOTICE}\n\nuse swarm_engine_api::percent_encode;\n\n{paths}"
     );
