@@ -103,7 +103,7 @@ fn read_login(
         (None, Some(helper), false) => {
             return Ok(RegistryLoginRequest { helper, ..RegistryLoginRequest::default() });
         }
-        (Some(username), None, true) => (username, io::read_to_string(io::stdin())?),
+        (Some(username), None, true) => (username, swarm_text::read(io::stdin())?),
         (Some(username), None, false) if io::stdin().is_terminal() => {
             (username, read_hidden_line("Password: ", io::stderr())?)
         }

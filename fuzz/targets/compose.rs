@@ -2,10 +2,10 @@
 //! do. No step may panic or hang.
 #![cfg_attr(not(test), no_main)]
 
-use swarm_compose::{LoadOptions, Source, decode_text, load};
+use swarm_compose::{LoadOptions, Source, load};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    let Ok(text) = decode_text(input.to_vec()) else { return };
+    let Ok(text) = swarm_text::decode(input) else { return };
     let options = LoadOptions {
         dialect: Default::default(),
         variables: &|name| (name == "SET").then(|| "1".to_owned()),

@@ -65,7 +65,10 @@ impl TlsMaterial {
     ) -> Result<TlsMaterial, TlsError> {
         let read = |path: Option<&Path>| {
             path.map(|path| {
-                fs::read(path).map_err(|source| TlsError::Read { path: path.into(), source })
+                let bytes = fs::read(path)
+                    .map_err(|source| TlsError::Read { path: path.into(), source })?;
+                // The comments between the PEM blocks may have any encoding.
+                Ok::<_, TlsError>(swarm_text::decode_lossy(&bytes).into_bytes())
             })
             .transpose()
         };

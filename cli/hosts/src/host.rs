@@ -120,7 +120,7 @@ impl Host {
     /// its standard output.
     pub async fn run(&self, script: &str) -> Result<String, HostError> {
         let output = self.run_with(script, &[], SCRIPT_TIMEOUT).await?;
-        Ok(String::from_utf8_lossy(&output).into_owned())
+        Ok(swarm_text::decode_lossy(&output))
     }
 
     /// Like [`Host::run`], with standard input. After a timeout the script may still run.

@@ -108,7 +108,7 @@ fn read_url() -> io::Result<String> {
     let text = if io::stdin().is_terminal() {
         read_hidden_line("URL: ", io::stderr())?
     } else {
-        io::read_to_string(io::stdin())?
+        swarm_text::read(io::stdin())?
     };
     Ok(text.trim().to_owned())
 }

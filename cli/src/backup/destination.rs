@@ -109,6 +109,6 @@ impl Destination {
 }
 
 fn is_key(content: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(content);
+    let text = swarm_text::decode_lossy(content);
     BackupKey::parse(&text).is_ok() || text.contains("AGE-SECRET-KEY-")
 }

@@ -5,9 +5,10 @@ use crate::error::{CliError, CliResult};
 use crate::prompt::read_hidden_line;
 use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient, scrypt};
+use age_core::format::{FileKey, Stanza};
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read, Write};
-use swarm_files::beneath::{open_input, read_input_text};
+use swarm_files::beneath::{open_input, read_input, read_input_text};
 
 /// Takes 256 MiB and about a second. By default age measures the machine, so a busy machine would
 /// write a weak file.
@@ -107,13 +108,13 @@ impl DecryptionFlags {
                 .ok_or_else(|| format!("{path} is not an age identity file").into());
         }
 
-        let text = match &self.passphrase_file {
-            Some(path) => read_text(path)?,
+        let passphrases = match &self.passphrase_file {
+            Some(path) => read_passphrases(path)?,
             None if !needs_passphrase => {
                 return Err("the backup is encrypted to a key: use --identity".into());
             }
             None if io::stdin().is_terminal() => {
-                read_hidden_line("Enter passphrase: ", io::stderr())?
+                vec![parse_passphrase(&read_hidden_line("Enter passphrase: ", io::stderr())?)?]
             }
             None => {
                 return Err(
@@ -122,9 +123,39 @@ impl DecryptionFlags {
             }
         };
 
-        let mut identity = scrypt::Identity::new(parse_passphrase(&text)?);
-        identity.set_max_work_factor(WORK_FACTOR_MAX);
-        Ok(vec![Box::new(identity)])
+        Ok(vec![Box::new(AnyPassphrase(passphrases))])
+    }
+}
+
+/// Tries each passphrase. With several identities, age would stop at the first wrong one.
+struct AnyPassphrase(Vec<SecretString>);
+
+impl Identity for AnyPassphrase {
+    fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, DecryptError>> {
+        for passphrase in &self.0 {
+            let mut identity = scrypt::Identity::new(passphrase.clone());
+            identity.set_max_work_factor(WORK_FACTOR_MAX);
+
+            match identity.unwrap_stanza(stanza) {
+                Some(Err(DecryptError::DecryptionFailed)) => {}
+                outcome => return outcome,
+            }
+        }
+        Some(Err(DecryptError::DecryptionFailed))
+    }
+}
+
+/// Returns the first line of the decoded file, and then that of its bytes if it differs. A stored
+/// backup may be encrypted with the latter, which includes a byte-order mark.
+fn read_passphrases(path: &str) -> CliResult<Vec<SecretString>> {
+    let bytes = read_input(path).map_err(|error| describe_unreadable(path, &error))?;
+    let text = swarm_text::decode(&bytes).map_err(|error| describe_unreadable(path, &error))?;
+
+    match str::from_utf8(&bytes) {
+        Ok(undecoded) if undecoded != text => {
+            Ok([text.as_str(), undecoded].into_iter().flat_map(parse_passphrase).collect())
+        }
+        _ => Ok(vec![parse_passphrase(&text)?]),
     }
 }
 
@@ -180,5 +211,53 @@ fn parse_passphrase(text: &str) -> CliResult<SecretString> {
 }
 
 fn read_text(path: &str) -> CliResult<String> {
-    read_input_text(path).map_err(|error| CliError::new(format!("could not read {path}: {error}")))
+    read_input_text(path).map_err(|error| describe_unreadable(path, &error))
+}
+
+fn describe_unreadable(path: &str, error: &io::Error) -> CliError {
+    CliError::new(format!("could not read {path}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tempfile::NamedTempFile;
+
+    const PLAIN: &[u8] = b"s\xc3\xa9\n";
+    const MARKED: &[u8] = b"\xef\xbb\xbfs\xc3\xa9\r\n";
+    const UTF_16: &[u8] = b"\xff\xfes\0\xe9\0\r\0\n\0";
+
+    fn save(content: &[u8]) -> NamedTempFile {
+        let mut file = NamedTempFile::new().unwrap();
+        file.write_all(content).unwrap();
+        file
+    }
+
+    fn opens(passphrase: &str, passphrase_file: &[u8]) -> bool {
+        let mut recipient = scrypt::Recipient::new(passphrase.into());
+        recipient.set_work_factor(1);
+        let backup = save(&age::encrypt(&recipient, b"state").unwrap());
+        let file = save(passphrase_file);
+        let flags = DecryptionFlags {
+            passphrase_file: Some(file.path().display().to_string()),
+            identity: None,
+        };
+
+        decrypt_file(backup.path().to_str().unwrap(), &flags)
+            .is_ok_and(|plaintext| io::read_to_string(plaintext).unwrap() == "state")
+    }
+
+    #[test]
+    fn a_passphrase_opens_a_backup_in_each_encoding() {
+        for file in [PLAIN, MARKED, UTF_16] {
+            assert!(opens("sé", file), "{file:?}");
+            assert!(!opens("other", file), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn a_backup_whose_passphrase_includes_the_mark_opens_with_its_file() {
+        assert!(opens("\u{feff}sé", MARKED));
+        assert!(opens("\u{feff}", b"\xef\xbb\xbf\r\n"));
+    }
 }

@@ -138,7 +138,7 @@ async fn add(args: AddArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
 
     let mut client_secret = String::new();
     if args.client_secret_stdin.unwrap_or_default() {
-        client_secret = io::read_to_string(io::stdin())?.trim().to_owned();
+        client_secret = swarm_text::read(io::stdin())?.trim().to_owned();
         if client_secret.is_empty() {
             return Err("standard input has no client secret".into());
         }

@@ -7,13 +7,12 @@ use crate::output::warn;
 use crate::query::Filters;
 use crate::service::environment::{open_error, process_variable};
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use swarm_client::paths;
 use swarm_compose::{
     ComposeError, Dialect, LoadOptions, NAMESPACE_LABEL, Project, ReadError, Source, Stack,
-    decode_text, find_files, load_from,
+    find_files, load_from,
 };
 use swarm_files::beneath::{LinkPolicy, read_input, real_path};
 use swarm_types::access::StackStatus;
@@ -232,15 +231,13 @@ fn read(path: &Path) -> Result<Vec<u8>, ReadError> {
 fn source(file: &str, first: bool) -> CliResult<Source> {
     let here = std::env::current_dir()?;
     if file == "-" && first {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes)?;
-        let text = decode_text(bytes)
+        let text = swarm_text::read(std::io::stdin())
             .map_err(|error| CliError::new(format!("failed to parse stdin: {error}")))?;
         return Ok(Source { name: "stdin".into(), dir: here, text });
     }
 
     let bytes = read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
-    let text = decode_text(bytes)
+    let text = swarm_text::decode(&bytes)
         .map_err(|error| CliError::new(format!("failed to parse {file}: {error}")))?;
     let dir = here.join(Path::new(file).parent().unwrap_or(Path::new("")));
     Ok(Source { name: file.to_owned(), dir: dir.components().collect::<PathBuf>(), text })

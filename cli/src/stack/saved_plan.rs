@@ -13,7 +13,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use swarm_client::paths;
 use swarm_compose::{Dialect, SecretSource, read_variable};
-use swarm_files::beneath::{OutputFile, read_input};
+use swarm_files::beneath::{OutputFile, read_input, read_input_text};
 use swarm_types::deploy::{DeployRequest, ObjectChange, StackPlan};
 
 #[derive(Serialize, Deserialize)]
@@ -62,8 +62,8 @@ impl SavedPlan {
     }
 
     pub(super) fn read(path: &str, stack: &str) -> CliResult<Self> {
-        let bytes = read_input(path).map_err(|error| open_error(path, &error))?;
-        let saved: Self = serde_json::from_slice(&bytes)
+        let text = read_input_text(path).map_err(|error| open_error(path, &error))?;
+        let saved: Self = serde_json::from_str(&text)
             .map_err(|error| format!("{path} is not a file of 'stack plan --out': {error}"))?;
 
         if saved.stack != stack {

@@ -52,9 +52,19 @@ fn read_key() -> CliResult<String> {
     let line = if stdin.is_terminal() {
         read_hidden_line("Enter unlock key: ", std::io::stdout())
     } else {
-        stdin.lines().next().transpose().map(Option::unwrap_or_default)
+        read_first_line(stdin.lock())
     };
     Ok(line.map_err(|error| format!("could not read the unlock key: {error}"))?.trim().to_owned())
+}
+
+/// Does not wait for the end of `input`, which a script may keep open.
+fn read_first_line(mut input: impl std::io::BufRead) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    input.read_until(b'\n', &mut bytes)?;
+
+    // In UTF-16 the read may stop inside the line end.
+    let line = swarm_text::decode_lossy(&bytes);
+    Ok(line.trim_end_matches(char::REPLACEMENT_CHARACTER).to_owned())
 }
 
 pub(super) async fn unlock_key(

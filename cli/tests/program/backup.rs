@@ -158,6 +158,8 @@ fn invalid_arguments_send_no_request() {
     fixture.assert_error("backup --recipients-file recipients pipe", "not a regular file");
     fixture.assert_error("backup --recipients-file recipients prod.key", "holds a key");
     fixture.assert_error("backup --recipients-file recipients identity", "holds a key");
+    fixture.run_shell("iconv -t UTF-16 prod.key >windows.key");
+    fixture.assert_error("backup --recipients-file recipients windows.key", "holds a key");
     assert_eq!(
         fixture.run("backup --recipients-file recipients --passphrase-file empty out").code,
         125

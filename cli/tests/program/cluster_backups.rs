@@ -78,6 +78,28 @@ fn a_key_file_is_private_and_never_overwritten() {
 }
 
 #[test]
+fn a_key_and_credentials_may_be_saved_on_windows() {
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join(".aws")).unwrap();
+    let key = format!("{}\n", "7".repeat(64));
+    let enable_with = |encode: &dyn Fn(&str) -> Vec<u8>| {
+        fs::write(home.path().join("key"), encode(&key)).unwrap();
+        fs::write(home.path().join(".aws/config"), encode(AWS_CONFIG)).unwrap();
+        fs::write(home.path().join(".aws/credentials"), encode(AWS_CREDENTIALS)).unwrap();
+        enable(home.path(), &[]).unwrap()
+    };
+    let with_mark = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
+
+    let plain = enable_with(&|text| text.into());
+    let marked = enable_with(&|text| with_mark(text).into());
+    let utf_16 =
+        enable_with(&|text| with_mark(text).encode_utf16().flat_map(u16::to_le_bytes).collect());
+
+    assert_eq!(plain["Key"], key.trim());
+    assert_eq!([&marked, &utf_16], [&plain; 2]);
+}
+
+#[test]
 fn the_environment_overrides_the_aws_profile() {
     let home = tempfile::tempdir().unwrap();
     fs::create_dir(home.path().join(".aws")).unwrap();

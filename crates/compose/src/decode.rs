@@ -1,5 +1,4 @@
-//! Decodes YAML as the docker CLI does: its text encodings, its choice of the document, and its
-//! aliases.
+//! Decodes YAML as the docker CLI does: its choice of the document, and its aliases.
 
 use crate::lenient_syntax::{new_parser, to_strict_yaml};
 use crate::node::scalar;
@@ -15,22 +14,6 @@ const DEPTH_MAX: usize = 128;
 const REPLAYS_PER_EVENT_MAX: usize = 1000;
 /// A longer key path exceeds any budget, because each value below it gets a copy.
 const PATH_BYTES_MAX: usize = 512;
-
-/// Decodes UTF-8, or UTF-16 with a byte-order mark, which is what PowerShell writes.
-pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
-    let to_unit = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).map_err(|error| error.to_string()),
-    };
-    let (pairs, []) = bytes.as_chunks::<2>() else {
-        return Err("incomplete UTF-16 character".to_owned());
-    };
-
-    char::decode_utf16(pairs.iter().copied().map(to_unit))
-        .collect::<Result<_, _>>()
-        .map_err(|error| error.to_string())
-}
 
 /// Returns the first document, and whether a later one has content.
 pub(crate) fn first_document(text: &str, budget: Budget<'_>) -> Result<(Value, bool), ScanError> {

@@ -6,19 +6,11 @@ use crate::Lookup;
 /// Returns the `KEY=VALUE` entries in order. A bare key takes its value from `lookup`. `path`
 /// appears only in error messages.
 pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<String>, String> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let mut variables = Vec::new();
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let Ok(line) = std::str::from_utf8(line) else {
-            let shown: Vec<String> = line.iter().map(u8::to_string).collect();
-            return Err(format!(
-                "env file {path} contains invalid utf8 bytes at line {}: [{}]",
-                index + 1,
-                shown.join(" ")
-            ));
-        };
+    let text = swarm_text::decode(bytes).map_err(|_| describe_invalid_line(path, bytes))?;
 
+    let mut variables = Vec::new();
+    for line in text.split('\n') {
+        let line = line.strip_suffix('\r').unwrap_or(line);
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -44,4 +36,14 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
     }
 
     Ok(variables)
+}
+
+/// Returns Docker's message for the first line that is not UTF-8.
+fn describe_invalid_line(path: &str, bytes: &[u8]) -> String {
+    let mut lines = bytes.split(|byte| *byte == b'\n').zip(1_usize..);
+    let (line, number) = lines.find(|(line, _)| str::from_utf8(line).is_err()).unwrap_or_default();
+
+    let line = line.strip_suffix(b"\r").unwrap_or(line);
+    let shown: Vec<String> = line.iter().map(u8::to_string).collect();
+    format!("env file {path} contains invalid utf8 bytes at line {number}: [{}]", shown.join(" "))
 }

@@ -18,7 +18,7 @@ pub(crate) fn new_parser(text: &str) -> Parser<'_, StrInput<'_>> {
 
 /// Corrects the text where the parser stops. The line numbers and all other errors remain.
 pub(crate) fn to_strict_yaml(text: &str, budget: Budget<'_>) -> String {
-    let mut text = text.trim_start_matches('\u{feff}').to_owned();
+    let mut text = text.to_owned();
     while budget.charge(|| text.len() * COST_PER_BYTE).is_ok()
         && let Some(corrected) = correct_first_error(&text)
     {

@@ -54,7 +54,6 @@ mod words;
 mod work_budget;
 mod yaml;
 
-pub use decode::decode_text;
 pub use dialect::Dialect;
 pub use error::ComposeError;
 pub use load::{LoadError, Source, find_files, load, load_from, parse_yaml, read_variable};

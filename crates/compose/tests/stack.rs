@@ -554,7 +554,7 @@ proptest::proptest! {
 
 #[test]
 fn the_first_document_counts_in_any_encoding() {
-    let text = "\u{feff}version: '3.8'\nservices: {a: {image: x}}\n---\n";
+    let text = "version: '3.8'\nservices: {a: {image: x}}\n---\n";
     assert!(stack(text).expect("the file is valid").warnings.is_empty());
     for rest in ["services: {b: {image: x}}", "{"] {
         let stack = stack(&format!("{text}{rest}")).expect("the first document is valid");
@@ -563,13 +563,6 @@ fn the_first_document_counts_in_any_encoding() {
             (1, vec!["Ignoring the YAML documents after the first one in 0.yml".to_owned()])
         );
     }
-    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-        assert_eq!(
-            swarm_compose::decode_text(text.encode_utf16().flat_map(to_bytes).collect()).as_deref(),
-            Ok(text)
-        );
-    }
-    assert!(swarm_compose::decode_text(vec![0xff, 0xfe, 0]).is_err());
     assert_eq!(error(""), "(root) Top-level object must be a mapping");
 }
 

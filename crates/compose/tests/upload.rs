@@ -130,6 +130,23 @@ fn sent_files_and_variables_are_read() {
 }
 
 #[test]
+fn a_byte_order_mark_is_no_part_of_a_text_but_of_a_secret() {
+    let text = "\u{feff}include: [web.yml]\nsecrets: {new: {file: key}}";
+    let files = [
+        ("web.yml", "\u{feff}services: {web: {image: 'web:$TAG', env_file: web.env}}"),
+        (".env", "\u{feff}TAG=2\r\n"),
+        ("web.env", "\u{feff}A=1\r\n"),
+        ("key", "\u{feff}value\r\n"),
+    ];
+
+    let spec = convert(text, &files, &[]).0.expect("the file is valid").spec;
+
+    let container = spec.services[0].spec.task_template.container_spec.as_ref().unwrap();
+    assert_eq!((container.image.as_str(), container.env.join(" ").as_str()), ("web:2", "A=1"));
+    assert_eq!(spec.secrets[0].data.bytes(), "\u{feff}value\r\n".as_bytes());
+}
+
+#[test]
 fn the_dot_env_of_an_included_file_is_named_without_its_values() {
     let files =
         [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];

@@ -87,14 +87,14 @@ pub struct DnsDefaults {
 }
 
 impl DaemonConfig {
-    /// `file` is the content of [`CommandLine::config_path`], and is empty for a missing file.
+    /// `file` is the text of [`CommandLine::config_path`], and is empty for a missing file.
     /// dockerd does not start with one setting in both, so their order does not matter.
     ///
     /// # Errors
     /// [`ConfigError::Syntax`] if the file is no JSON object.
     pub fn merge(command_line: CommandLine, file: &str) -> Result<Self, ConfigError> {
-        // dockerd accepts a byte order mark, and an empty file.
-        let of_file: Map<String, Value> = match file.trim_start_matches('\u{feff}').trim() {
+        // dockerd accepts an empty file.
+        let of_file: Map<String, Value> = match file.trim() {
             "" => Map::new(),
             text => serde_json::from_str(text).map_err(|source| ConfigError::Syntax {
                 path: command_line.config_path(),

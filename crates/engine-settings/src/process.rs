@@ -94,7 +94,7 @@ pub fn read_config(root: &Path, pid: Option<u32>) -> Result<DaemonConfig, Config
 }
 
 fn read_if_present(root: &Path, path: String) -> Result<String, ConfigError> {
-    match fs::read_to_string(root.join(path.trim_start_matches('/'))) {
+    match fs::File::open(root.join(path.trim_start_matches('/'))).and_then(swarm_text::read) {
         Ok(text) => Ok(text),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(source) => Err(ConfigError::Read { path, source }),

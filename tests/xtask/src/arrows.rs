@@ -73,6 +73,7 @@ const RANDOM: &[&str] = &["rand", "rand_core", "getrandom", "fastrand", "uuid"];
 const ONLY: &[(&str, &[&str])] = &[
     ("bollard", &["swarm-engine"]),
     ("dns-update", &["swarm-dns-providers"]),
+    ("encoding_rs", &["swarm-text"]),
     ("instant-acme", &["swarm-acme"]),
     ("jsonwebtoken", &["swarm-oidc"]),
     ("openraft", &["swarm-raftlog", "swarm-raft", "swarm-manager"]),

@@ -62,7 +62,8 @@ pub fn server_tls(files: &TlsFiles) -> Result<ServerConfig, ServerTlsError> {
     };
 
     let chain = certificates(&files.cert)?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
+    let key = read_pem(&files.key)
+        .and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()))
         .map_err(|source| ServerTlsError::Pem { path: files.key.clone(), source })?;
 
     let mut config = ServerConfig::builder_with_provider(provider)
@@ -77,9 +78,16 @@ pub fn server_tls(files: &TlsFiles) -> Result<ServerConfig, ServerTlsError> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ServerTlsError> {
     let failed = |source| ServerTlsError::Pem { path: path.to_owned(), source };
-    let all: Vec<_> = CertificateDer::pem_file_iter(path)
-        .map_err(failed)?
+    let text = read_pem(path).map_err(failed)?;
+    let all: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(failed)?;
     if all.is_empty() { Err(ServerTlsError::Empty(path.to_owned())) } else { Ok(all) }
+}
+
+/// The comments between the blocks may have any encoding.
+#[expect(clippy::disallowed_methods, reason = "the agent's configuration names these files")]
+fn read_pem(path: &Path) -> Result<String, pem::Error> {
+    let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
+    Ok(swarm_text::decode_lossy(&bytes))
 }

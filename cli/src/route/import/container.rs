@@ -10,7 +10,7 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
-use swarm_compose::{clean_path, decode_text, split_words};
+use swarm_compose::{clean_path, split_words};
 use swarm_files::beneath::{Directory, LinkPolicy, input_status, is_refused_link, read_input};
 use swarm_routing::is_traefik_image;
 
@@ -41,7 +41,7 @@ impl FileSource {
     }
 
     pub(super) fn read(&self) -> Result<String, String> {
-        decode_text(self.read_bytes()?)
+        swarm_text::decode(&self.read_bytes()?)
             .map_err(|reason| format!("cannot read {}: {reason}", self.path().display()))
     }
 

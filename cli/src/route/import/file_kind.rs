@@ -176,5 +176,5 @@ fn parse_services(text: &str) -> serde_json::Map<String, Value> {
 /// Ignores the case. `^` and `$` match at each line.
 fn matches(text: &str, pattern: &str) -> bool {
     let regex = Regex::new(&format!("(?im){pattern}")).expect("the expression is valid");
-    regex.is_match(text.trim_start_matches('\u{feff}'))
+    regex.is_match(text)
 }

@@ -19,7 +19,7 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
 };
-use swarm_compose::{Source, clean_path, decode_text};
+use swarm_compose::{Source, clean_path};
 
 const FOREIGN: &str = "it has no section of Traefik 2 or 3";
 const OTHER_STACK: &str = "it is a stack file that no argument names";
@@ -385,12 +385,11 @@ impl Origin {
 impl InputFile {
     fn read(source: &FileSource, origin: Origin) -> Result<Self, String> {
         let bytes = source.read_bytes()?;
-        let (text, decoding_error) = match decode_text(bytes.clone()) {
+        let (text, decoding_error) = match swarm_text::decode(&bytes) {
             Ok(text) => (text, None),
-            Err(reason) => (String::from_utf8_lossy(&bytes).into_owned(), Some(reason)),
+            Err(error) => (swarm_text::decode_lossy(&bytes), Some(error.to_string())),
         };
 
-        let text = text.trim_start_matches('\u{feff}').to_owned();
         Ok(Self { path: source.path().to_owned(), origin, text, decoding_error })
     }
 

@@ -25,7 +25,7 @@ pub(super) fn load_stack(sources: &[Source], skipped: &mut Vec<String>) -> CliRe
     let mut replacements = BTreeMap::<PathBuf, String>::new();
     let dot_env = sources[0].dir.join(".env");
     if let Ok(bytes) = (defaults.read)(&dot_env) {
-        let text = String::from_utf8_lossy(&bytes);
+        let text = swarm_text::decode_lossy(&bytes);
         if runs_command(&text) {
             replacements.insert(dot_env.clone(), reduce_script(&dot_env, &text, skipped));
         }
@@ -51,7 +51,7 @@ pub(super) fn load_stack(sources: &[Source], skipped: &mut Vec<String>) -> CliRe
         match error {
             ComposeError::EnvFile { path, .. } if !replacements.contains_key(&path) => {
                 let bytes = (defaults.read)(&path).map_err(|error| error.reason)?;
-                let text = reduce_script(&path, &String::from_utf8_lossy(&bytes), skipped);
+                let text = reduce_script(&path, &swarm_text::decode_lossy(&bytes), skipped);
                 replacements.insert(path, text);
             }
             // A missing file of `include` or `extends` may define Traefik's service.
@@ -89,7 +89,7 @@ fn reduce_script(path: &Path, script: &str, skipped: &mut Vec<String>) -> String
 
     let mut kept = String::new();
     let mut skipped_lines = Vec::new();
-    for (index, line) in script.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (index, line) in script.lines().enumerate() {
         let is_comment = line.trim().is_empty() || line.trim_start().starts_with('#');
         if assignment.is_match(line) && !line.contains(char::REPLACEMENT_CHARACTER) {
             kept.push_str(line);

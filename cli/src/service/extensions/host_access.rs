@@ -5,7 +5,7 @@ use super::label::merge_label;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use crate::service::environment::open_error;
-use swarm_files::beneath::read_input;
+use swarm_files::beneath::read_input_text;
 use swarm_types::host_access::{CUSTOM_SECCOMP, HostOption, format_shm_size, seccomp_file};
 use swarm_types::{Labels, SeccompOpts, ServiceSpec};
 
@@ -85,8 +85,8 @@ impl HostAccessFlags {
 
         if let Some(file) = self.security_opt.iter().rev().find_map(|option| seccomp_file(option)) {
             let profile =
-                read_input(file).map_err(|error| CliError::new(open_error(file, &error)))?;
-            let seccomp = SeccompOpts::custom(&profile)
+                read_input_text(file).map_err(|error| CliError::new(open_error(file, &error)))?;
+            let seccomp = SeccompOpts::custom(profile.as_bytes())
                 .ok_or_else(|| CliError::new(format!("the seccomp profile {file} is not JSON")))?;
             container.privileges.get_or_insert_default().seccomp = Some(seccomp);
         } else if let Some(privileges) = &mut container.privileges

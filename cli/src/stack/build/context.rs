@@ -55,7 +55,7 @@ impl BuildContext {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(|error| describe(&ignore_file, error))?,
         };
-        let rules = IgnoreRules::parse(&String::from_utf8_lossy(&patterns))
+        let rules = IgnoreRules::parse(&swarm_text::decode_lossy(&patterns))
             .map_err(|error| format!("{}: {error}", ignore_file.display()))?;
 
         let name = dockerfile_path

@@ -18,11 +18,7 @@ struct Rule {
 
 impl IgnoreRules {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let lines = text
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .filter(|line| !line.starts_with('#'))
-            .map(str::trim);
+        let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
         let rules = lines
             .filter(|line| !line.is_empty())
             .map(|line| parse_rule(line).ok_or_else(|| format!("invalid pattern {line:?}")));

@@ -30,8 +30,8 @@ impl DotEnv {
     ) -> Result<()> {
         let file = path.display().to_string();
         // A comment may have another encoding.
-        let text = String::from_utf8_lossy(bytes);
-        let mut rest = text.trim_start_matches('\u{feff}').trim_start();
+        let text = swarm_text::decode_lossy(bytes);
+        let mut rest = text.trim_start();
 
         let mut first_error = None;
         while !rest.is_empty() {

@@ -443,7 +443,7 @@ fn open(source: &Source, path: &str, load_options: &LoadOptions<'_>) -> Result<S
     let full = source.dir.join(path);
     let text = (load_options.read)(&full)
         .map_err(|error| error.reason)
-        .and_then(crate::decode::decode_text)
+        .and_then(|bytes| swarm_text::decode(&bytes).map_err(|error| error.to_string()))
         .map_err(|reason| ComposeError::Unreadable { path: full.clone(), reason })?;
     let dir = full.parent().unwrap_or(Path::new("")).to_owned();
     Ok(Source { name: full.display().to_string(), dir, text })

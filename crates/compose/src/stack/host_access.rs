@@ -113,7 +113,7 @@ pub(super) fn apply_keys(
                 let path = context.project.path(file);
                 let profile = (context.load_options.read)(&path)
                     .map_err(|error| ComposeError::Unreadable { path, reason: error.reason })?;
-                let seccomp = SeccompOpts::custom(&profile)
+                let seccomp = SeccompOpts::custom(swarm_text::decode_lossy(&profile).as_bytes())
                     .ok_or_else(|| node.invalid(format!("names {file}, which is not JSON")))?;
                 let container = spec.task_template.container_spec.get_or_insert_default();
                 container.privileges.get_or_insert_default().seccomp = Some(seccomp);

@@ -58,14 +58,16 @@ impl Upload<'_> {
         };
         let budget = Budget { spend: Some(&spend) };
 
-        let result = self.load_stack(budget);
+        // A client may have put a file into the request without decoding it.
+        let text = swarm_text::decode_lossy(self.request.text.as_bytes());
+        let result = self.load_stack(&text, budget);
         // An exhausted budget hides files and variables, so it explains any other result.
         if let Err(error) = budget.charge(|| 0) {
             return (None, LineIndex::default().locate_error(&error));
         }
 
         remaining.set(Some(COST_MAX));
-        let lines = LineIndex::new(&self.request.text, budget);
+        let lines = LineIndex::new(&text, budget);
         let stack = match result {
             Ok(stack) => stack,
             Err(error) => return (None, lines.locate_error(&error)),
@@ -90,8 +92,8 @@ impl Upload<'_> {
         (is_valid.then_some(stack), diagnostics)
     }
 
-    fn load_stack(&self, budget: Budget<'_>) -> Result<Stack> {
-        let ConvertRequest { text, files, variables } = self.request;
+    fn load_stack(&self, text: &str, budget: Budget<'_>) -> Result<Stack> {
+        let ConvertRequest { files, variables, .. } = self.request;
         let files: BTreeMap<_, _> =
             files.iter().map(|(path, data)| (file_key(Path::new(path)), data.bytes())).collect();
 
@@ -127,7 +129,8 @@ impl Upload<'_> {
             budget,
         };
 
-        let source = Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.clone() };
+        let source =
+            Source { name: FILE_NAME.to_owned(), dir: PathBuf::new(), text: text.to_owned() };
         let mut project = load(&[source], &options).map_err(|failure| failure.error)?;
 
         // The managers store the text of a stack, and not the `.env` with which it was deployed.

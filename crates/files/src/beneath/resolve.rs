@@ -160,9 +160,9 @@ pub fn read_input(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Reads all of [`open_input`], which must be UTF-8.
+/// Reads all of [`open_input`], and decodes it as [`swarm_text::decode`] does.
 pub fn read_input_text(path: impl AsRef<Path>) -> io::Result<String> {
-    io::read_to_string(open_input(path)?)
+    swarm_text::read(open_input(path)?)
 }
 
 /// Whether the error is about a symbolic link that the [`LinkPolicy`] does not allow.
