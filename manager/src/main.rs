@@ -10,7 +10,10 @@
     reason = "the macros panic while the disk is full"
 )]
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use nix::{
+    errno::Errno,
+    sys::resource::{Resource, getrlimit, setrlimit},
+};
 use std::{
     fs,
     io::{self, IsTerminal, Write as _},
@@ -115,12 +118,13 @@ fn main() -> ExitCode {
 /// Raises the soft limit on open files to the hard limit. The usual 1,024 would allow too few
 /// connections.
 fn raise_file_limit() -> io::Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?)
 }
 
 fn raise_priority() -> io::Result<()> {
-    rustix::process::setpriority_process(None, NICE)?;
+    // SAFETY: the call takes no pointer.
+    Errno::result(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) })?;
 
     // With autogrouping the kernel divides CPU time among sessions first, see sched(7). The agent
     // starts the manager in a new session. A session that is shared with a shell stays unchanged.

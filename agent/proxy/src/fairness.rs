@@ -10,6 +10,7 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Response, StatusCode, request::Parts};
+use nix::errno::Errno;
 use std::{
     hash::{BuildHasher, RandomState},
     net::IpAddr,
@@ -45,7 +46,13 @@ static THREADS_PER_QUEUE: LazyLock<usize> = LazyLock::new(|| {
 static QUEUE_THREADS: LazyLock<Runtime> = LazyLock::new(|| {
     // Linux keeps the niceness per thread.
     let lower_priority = || {
-        if let Err(error) = rustix::process::nice(NICENESS) {
+        Errno::clear();
+        // SAFETY: the call takes no pointer.
+        let niceness = unsafe { libc::nice(NICENESS) };
+
+        // -1 is also a valid niceness.
+        if niceness == -1 && Errno::last_raw() != 0 {
+            let error = Errno::last();
             tracing::warn!(%error, "could not lower the priority of costly requests");
         }
     };

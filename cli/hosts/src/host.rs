@@ -4,7 +4,7 @@ use crate::concurrency::for_each_host;
 use crate::destination::Destination;
 use crate::error::HostError;
 use crate::shell::{Session, Shell, with_timeout};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
@@ -45,11 +45,10 @@ impl Host {
     pub async fn connect_all(destinations: &[Destination]) -> Vec<Result<Self, HostError>> {
         // Each host needs about twenty descriptors. If the limit stays, the error appears when a
         // process starts.
-        let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(
-            Resource::Nofile,
-            Rlimit { current: limit.maximum.or(Some(MACOS_OPEN_FILES_MAX)), ..limit },
-        );
+        if let Ok((_, hard_limit)) = getrlimit(Resource::RLIMIT_NOFILE) {
+            let limit = if hard_limit == RLIM_INFINITY { MACOS_OPEN_FILES_MAX } else { hard_limit };
+            let _ = setrlimit(Resource::RLIMIT_NOFILE, limit, hard_limit);
+        }
 
         let attempts =
             for_each_host(destinations, |destination| Shell::connect(destination, false)).await;

@@ -2,7 +2,8 @@
 
 use crate::destination::Destination;
 use crate::terminal::TerminalLoan;
-use rustix::process::{Signal, kill_current_process_group};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{geteuid, getpgrp, setsid};
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -62,7 +63,7 @@ pub(crate) struct SshConnection {
 
 impl Shell {
     pub(crate) fn local() -> Self {
-        Self::new(None, !rustix::process::geteuid().is_root())
+        Self::new(None, !geteuid().is_root())
     }
 
     fn new(connection: Option<SshConnection>, needs_sudo: bool) -> Self {
@@ -88,7 +89,7 @@ impl Shell {
             // `BatchMode` does not apply to a jump host. A process without a terminal cannot
             // prompt.
             // SAFETY: setsid is async-signal-safe and touches no memory of the parent.
-            unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+            unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
         }
         add_remote_shell(&mut command, destination, "");
 
@@ -111,7 +112,7 @@ impl Shell {
                 if error.get_ref().is_some_and(|cause| cause.is::<LoginInterrupted>()) =>
             {
                 drop(loan);
-                kill_current_process_group(Signal::INT)?;
+                killpg(getpgrp(), Signal::SIGINT)?;
             }
             _ => {}
         }

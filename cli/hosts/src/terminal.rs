@@ -1,11 +1,10 @@
 //! Lends the terminal to ssh for its prompts, as a shell does for a job. A later Ctrl-C reaches
 //! neither ssh nor its jump hosts.
 
-use rustix::process::{Signal, getpgrp, kill_process_group};
-use rustix::termios::{tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, killpg};
+use nix::unistd::{getpgrp, tcgetpgrp, tcsetpgrp};
 use std::fs::File;
 use std::io;
-use std::mem::MaybeUninit;
 use tokio::process::Command;
 
 /// Dropping it takes the terminal back, and ends a command that may still prompt.
@@ -39,8 +38,10 @@ impl Drop for TerminalLoan {
         if let Ok(group) = tcgetpgrp(&self.terminal)
             && self.may_prompt
             && group != getpgrp()
+            // A terminal without a foreground has the group 0, which would mean this process.
+            && group.as_raw() > 0
         {
-            let _ = kill_process_group(group, Signal::TERM);
+            let _ = killpg(group, Signal::SIGTERM);
         }
 
         let _ = take_foreground(&self.terminal);
@@ -49,16 +50,8 @@ impl Drop for TerminalLoan {
 
 /// Blocks SIGTTOU, which would stop a caller in the background.
 fn take_foreground(terminal: &File) -> io::Result<()> {
-    let mut blocked = MaybeUninit::uninit();
-    let mut previous = MaybeUninit::uninit();
-    // SAFETY: sigemptyset initializes `blocked`, and the first pthread_sigmask initializes
-    // `previous`.
-    unsafe {
-        libc::sigemptyset(blocked.as_mut_ptr());
-        libc::sigaddset(blocked.as_mut_ptr(), libc::SIGTTOU);
-        libc::pthread_sigmask(libc::SIG_BLOCK, blocked.as_ptr(), previous.as_mut_ptr());
-        let result = tcsetpgrp(terminal, getpgrp());
-        libc::pthread_sigmask(libc::SIG_SETMASK, previous.as_ptr(), std::ptr::null_mut());
-        Ok(result?)
-    }
+    let previous = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let result = tcsetpgrp(terminal, getpgrp());
+    previous.thread_set_mask()?;
+    Ok(result?)
 }

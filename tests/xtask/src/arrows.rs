@@ -82,8 +82,11 @@ const ONLY: &[(&str, &[&str])] = &[
 
 /// External crates that no crate of the workspace depends on directly, each with the choice that
 /// does the same job.
-const REPLACED: &[(&str, &str)] =
-    &[("parking_lot", "the locks of std"), ("granit-parser", "serde_saphyr::granit_parser")];
+const REPLACED: &[(&str, &str)] = &[
+    ("parking_lot", "the locks of std"),
+    ("rustix", "nix"),
+    ("granit-parser", "serde_saphyr::granit_parser"),
+];
 
 #[derive(Debug, Default)]
 struct Graph {

@@ -1,7 +1,12 @@
 //! Sets the limits of the process, and gives up root.
 
-use nix::{sys::prctl, unistd};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use nix::{
+    sys::{
+        prctl,
+        resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit},
+    },
+    unistd,
+};
 use std::io;
 
 /// The default of `fs.nr_open`, which bounds the limit.
@@ -12,16 +17,17 @@ const OPEN_FILES_MAX: u64 = 1 << 20;
 pub(super) fn set_limits() -> io::Result<usize> {
     prctl::set_no_new_privs()?;
 
-    let set = |resource, limit| {
-        setrlimit(resource, Rlimit { current: Some(limit), maximum: Some(limit) }).map(|()| limit)
-    };
+    let set = |resource, limit| setrlimit(resource, limit, limit).map(|()| limit);
     // A core dump would have the private keys.
-    set(Resource::Core, 0)?;
+    set(Resource::RLIMIT_CORE, 0)?;
 
     // Only a process with CAP_SYS_RESOURCE may exceed the hard limit.
-    let hard_limit = getrlimit(Resource::Nofile).maximum.unwrap_or(OPEN_FILES_MAX);
-    let limit =
-        set(Resource::Nofile, OPEN_FILES_MAX).or_else(|_| set(Resource::Nofile, hard_limit))?;
+    let hard_limit = match getrlimit(Resource::RLIMIT_NOFILE)? {
+        (_, RLIM_INFINITY) => OPEN_FILES_MAX,
+        (_, hard_limit) => hard_limit,
+    };
+    let limit = set(Resource::RLIMIT_NOFILE, OPEN_FILES_MAX)
+        .or_else(|_| set(Resource::RLIMIT_NOFILE, hard_limit))?;
     Ok(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 

@@ -131,13 +131,13 @@ impl Store for Directory {
 
     fn require_room_for_state(&self, bytes: u64) -> Result {
         self.access("write to", "", || {
-            let disk = rustix::fs::fstatvfs(self.open_root()?)?;
-            let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+            let disk = nix::sys::statvfs::fstatvfs(self.open_root()?)?;
+            let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
             let reserved_bytes =
-                STATE_RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
+                STATE_RESERVE_BYTES.min(disk.blocks().saturating_mul(disk.fragment_size()) / 10);
 
             // Some network file systems report no size.
-            let has_size = disk.f_blocks > 0;
+            let has_size = disk.blocks() > 0;
             if has_size && free_bytes < reserved_bytes.saturating_add(bytes) {
                 return Err(io::Error::other(
                     "the remaining space is reserved for the backups of the state",

@@ -1,6 +1,6 @@
 use super::*;
 use crate::repository::Cipher;
-use rustix::fs::{CWD, FileType, Mode, XattrFlags};
+use nix::{sys::stat::Mode, unistd::mkfifo};
 use std::{
     ffi::OsStr,
     io::Cursor,
@@ -20,8 +20,8 @@ fn a_restore_keeps_each_kind_of_file_with_its_attributes() {
     fs::hard_link(root.join("a/file"), root.join("a.link")).unwrap();
     fs::write(root.join(OsStr::from_bytes(b"\"\\\n\xff")), "").unwrap();
     symlink(OsStr::from_bytes(b"/etc/\xfe"), root.join("symlink")).unwrap();
-    rustix::fs::mknodat(CWD, root.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
-    rustix::fs::setxattr(root.join("a/file"), "user.note", b"\0\n", XattrFlags::empty()).unwrap();
+    mkfifo(&root.join("fifo"), Mode::S_IRUSR).unwrap();
+    xattr::set(root.join("a/file"), "user.note", b"\0\n").unwrap();
     let sparse = fs::File::create(root.join("sparse")).unwrap();
     sparse.set_len(4 * CHUNK as u64).unwrap();
     sparse.set_modified(UNIX_EPOCH - Duration::from_millis(1500)).unwrap();

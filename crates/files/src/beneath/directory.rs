@@ -5,9 +5,12 @@ use super::{
     status::{EntryStatus, FileId},
 };
 use crate::ignore_not_found;
-use rustix::{
-    fs::{AtFlags, Dir, Mode, OFlags, RawMode},
-    io::Errno,
+use nix::{
+    dir::Dir,
+    errno::Errno,
+    fcntl::{AtFlags, OFlag, openat, readlinkat, renameat},
+    sys::stat::{Mode, fstatat, mkdirat, mode_t},
+    unistd::{UnlinkatFlags, geteuid, linkat, symlinkat, unlinkat},
 };
 use std::{
     ffi::{OsStr, OsString},
@@ -16,7 +19,7 @@ use std::{
     os::{
         fd::{AsFd, BorrowedFd},
         unix::{
-            ffi::{OsStrExt as _, OsStringExt as _},
+            ffi::OsStrExt as _,
             fs::{MetadataExt as _, PermissionsExt as _},
         },
     },
@@ -25,11 +28,11 @@ use std::{
 
 /// `O_PATH` needs no permission to list the directory.
 #[cfg(target_os = "linux")]
-pub(super) const DIRECTORY_FLAGS: OFlags =
-    OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY_FLAGS: OFlag =
+    OFlag::O_PATH.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 #[cfg(not(target_os = "linux"))]
-pub(super) const DIRECTORY_FLAGS: OFlags =
-    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const DIRECTORY_FLAGS: OFlag =
+    OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_CLOEXEC);
 
 /// A directory that stays the same when another party renames or replaces its path.
 ///
@@ -56,13 +59,13 @@ impl Directory {
     /// Whether it belongs to the user of this process, and no other user can enter it.
     pub fn is_private(&self) -> io::Result<bool> {
         let metadata = self.metadata()?;
-        Ok(metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o077 == 0)
+        Ok(metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0)
     }
 
     /// Opens the directory itself for reading, as `fsync`, `syncfs` and `fchmod` need it.
     pub fn open_handle(&self) -> io::Result<File> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        Ok(rustix::fs::openat(self, ".", flags, Mode::empty())?.into())
+        let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        Ok(openat(self, ".", flags, Mode::empty())?.into())
     }
 
     pub fn set_mode(&self, mode: u32) -> io::Result<()> {
@@ -76,7 +79,7 @@ impl Directory {
 
     /// Lists the entries in any order, without `.` and `..`.
     pub fn names(&self) -> io::Result<impl Iterator<Item = io::Result<OsString>> + use<>> {
-        let entries = Dir::new(self.open_handle()?)?;
+        let entries = Dir::from_fd(self.open_handle()?.into())?.into_iter();
         Ok(entries.filter_map(|entry| match entry {
             Ok(entry) if matches!(entry.file_name().to_bytes(), b"." | b"..") => None,
             Ok(entry) => Some(Ok(OsStr::from_bytes(entry.file_name().to_bytes()).to_owned())),
@@ -100,7 +103,7 @@ impl Directory {
     }
 
     pub fn status(&self, name: impl AsRef<OsStr>) -> io::Result<EntryStatus> {
-        let stat = rustix::fs::statat(self, check_name(name.as_ref())?, AtFlags::SYMLINK_NOFOLLOW)?;
+        let stat = fstatat(self, check_name(name.as_ref())?, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         Ok(EntryStatus::of(&stat))
     }
 
@@ -112,9 +115,9 @@ impl Directory {
     /// Opens a subdirectory. Any other kind of entry is an error of the kind `NotADirectory`.
     pub fn child(&self, name: impl AsRef<OsStr>) -> io::Result<Self> {
         let name = check_name(name.as_ref())?;
-        match rustix::fs::openat(self, name, DIRECTORY_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
+        match openat(self, name, DIRECTORY_FLAGS | OFlag::O_NOFOLLOW, Mode::empty()) {
             Ok(handle) => Ok(Self { handle: handle.into() }),
-            Err(Errno::NOTDIR | Errno::LOOP) => Err(leaves_directory()),
+            Err(Errno::ENOTDIR | Errno::ELOOP) => Err(leaves_directory()),
             Err(error) => Err(error.into()),
         }
     }
@@ -126,15 +129,10 @@ impl Directory {
         // The loop below gives the reason of a failure, and serves the kernels without this call.
         #[cfg(target_os = "linux")]
         if names.len() > 1 {
-            use rustix::fs::ResolveFlags;
-            let limits = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-            if let Ok(handle) = rustix::fs::openat2(
-                self,
-                PathBuf::from_iter(&names),
-                DIRECTORY_FLAGS,
-                Mode::empty(),
-                limits,
-            ) {
+            use nix::fcntl::{OpenHow, ResolveFlag, openat2};
+            let limits = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;
+            let how = OpenHow::new().flags(DIRECTORY_FLAGS).resolve(limits);
+            if let Ok(handle) = openat2(self, &PathBuf::from_iter(&names), how) {
                 return Ok(Self { handle: handle.into() });
             }
         }
@@ -144,7 +142,7 @@ impl Directory {
 
     /// Creates a subdirectory with `mode` less the umask. Fails if the name exists.
     pub fn create_child(&self, name: impl AsRef<OsStr>, mode: u32) -> io::Result<Self> {
-        rustix::fs::mkdirat(self, check_name(name.as_ref())?, to_mode(mode))?;
+        mkdirat(self, check_name(name.as_ref())?, to_mode(mode))?;
         self.child(name)
     }
 
@@ -170,7 +168,7 @@ impl Directory {
     /// Opens a regular file for reading. Any other kind of entry is an error.
     #[cfg(target_os = "linux")]
     pub fn open_file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
-        match self.pin(&name)?.reopen(OFlags::RDONLY) {
+        match self.pin(&name)?.reopen(OFlag::O_RDONLY) {
             // The pinned file exists, so `/proc/self` is missing. The CLI also runs in a chroot, or
             // after `nsenter --mount`.
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -189,9 +187,12 @@ impl Directory {
     fn open_file_unpinned(&self, name: &OsStr) -> io::Result<File> {
         // Without `O_PATH` only the open file shows its kind. `O_NONBLOCK` keeps a pipe from
         // blocking until then.
-        let flags =
-            OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::openat(self, check_name(name)?, flags, Mode::empty())?);
+        let flags = OFlag::O_RDONLY
+            | OFlag::O_NOFOLLOW
+            | OFlag::O_NONBLOCK
+            | OFlag::O_NOCTTY
+            | OFlag::O_CLOEXEC;
+        let file = File::from(openat(self, check_name(name)?, flags, Mode::empty())?);
         if file.metadata()?.is_file() { Ok(file) } else { Err(not_a_regular_file()) }
     }
 
@@ -210,8 +211,8 @@ impl Directory {
     /// Creates a file for reading and writing, with `mode` less the umask. Fails if the name
     /// exists, also as a dangling link.
     pub fn create_file(&self, name: impl AsRef<OsStr>, mode: u32) -> io::Result<File> {
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        Ok(rustix::fs::openat(self, check_name(name.as_ref())?, flags, to_mode(mode))?.into())
+        let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
+        Ok(openat(self, check_name(name.as_ref())?, flags, to_mode(mode))?.into())
     }
 
     /// Creates or replaces a private file atomically and durably. Calls for one name must not
@@ -236,12 +237,11 @@ impl Directory {
     }
 
     pub fn read_link(&self, name: impl AsRef<OsStr>) -> io::Result<PathBuf> {
-        let target = rustix::fs::readlinkat(self, check_name(name.as_ref())?, Vec::new())?;
-        Ok(OsString::from_vec(target.into_bytes()).into())
+        Ok(readlinkat(self, check_name(name.as_ref())?)?.into())
     }
 
     pub fn create_symlink(&self, name: impl AsRef<OsStr>, target: &Path) -> io::Result<()> {
-        Ok(rustix::fs::symlinkat(target, self, check_name(name.as_ref())?)?)
+        Ok(symlinkat(target, self, check_name(name.as_ref())?)?)
     }
 
     /// Gives the entry a further name. For a symbolic link that is a name of the link.
@@ -253,7 +253,7 @@ impl Directory {
     ) -> io::Result<()> {
         let name = check_name(name.as_ref())?;
         let new_name = check_name(new_name.as_ref())?;
-        Ok(rustix::fs::linkat(self, name, to, new_name, AtFlags::empty())?)
+        Ok(linkat(self, name, to, new_name, AtFlags::empty())?)
     }
 
     /// Replaces a file, a link or an empty directory at the new name, as `rename` does.
@@ -265,17 +265,17 @@ impl Directory {
     ) -> io::Result<()> {
         let name = check_name(name.as_ref())?;
         let new_name = check_name(new_name.as_ref())?;
-        Ok(rustix::fs::renameat(self, name, to, new_name)?)
+        Ok(renameat(self, name, to, new_name)?)
     }
 
     /// Removes an entry that is no directory.
     pub fn remove_file(&self, name: impl AsRef<OsStr>) -> io::Result<()> {
-        Ok(rustix::fs::unlinkat(self, check_name(name.as_ref())?, AtFlags::empty())?)
+        Ok(unlinkat(self, check_name(name.as_ref())?, UnlinkatFlags::NoRemoveDir)?)
     }
 
     /// Removes a subdirectory that has no entries.
     pub fn remove_empty_child(&self, name: impl AsRef<OsStr>) -> io::Result<()> {
-        Ok(rustix::fs::unlinkat(self, check_name(name.as_ref())?, AtFlags::REMOVEDIR)?)
+        Ok(unlinkat(self, check_name(name.as_ref())?, UnlinkatFlags::RemoveDir)?)
     }
 }
 
@@ -304,7 +304,7 @@ fn split_names(path: &Path) -> io::Result<Vec<&OsStr>> {
 
 #[allow(clippy::unnecessary_cast, reason = "a mode has 16 bits on macOS")]
 fn to_mode(mode: u32) -> Mode {
-    Mode::from_bits_truncate(mode as RawMode)
+    Mode::from_bits_truncate(mode as mode_t)
 }
 
 pub(super) fn leaves_directory() -> io::Error {

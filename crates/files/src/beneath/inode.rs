@@ -7,24 +7,29 @@
 use super::{
     directory::{Directory, check_name, leaves_directory, not_a_regular_file},
     resolve::{LinkPolicy, resolve_entry},
+    status::FileType,
 };
-use rustix::{
-    fs::{AtFlags, CWD, FileType, Mode, OFlags, RenameFlags, Timespec, Timestamps, XattrFlags},
-    io::Errno,
+use nix::{
+    errno::Errno,
+    fcntl::{AT_FDCWD, OFlag, RenameFlags, open, openat, readlinkat, renameat2},
+    sys::{
+        stat::{Mode, UtimensatFlags, mknodat, utimensat},
+        time::TimeSpec,
+    },
 };
 use std::{
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     fs::{self, File, Metadata, Permissions},
     io::{self, ErrorKind},
     os::{
         fd::{AsFd, AsRawFd as _, BorrowedFd},
-        unix::fs::{PermissionsExt as _, chown},
+        unix::{
+            ffi::{OsStrExt as _, OsStringExt as _},
+            fs::{PermissionsExt as _, chown},
+        },
     },
     path::{Path, PathBuf},
 };
-
-/// The kernel's limit for one value, and for the list of names.
-const XATTR_BYTES_MAX: usize = 64 << 10;
 
 /// A file of any type, which stays the same when another party replaces its name. A symbolic link
 /// stands for itself.
@@ -40,7 +45,7 @@ impl Inode {
     pub fn resolve(path: &Path, policy: LinkPolicy) -> io::Result<Self> {
         if policy.allows_all_links(path) {
             return Self::of_file(
-                rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into(),
+                open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?.into(),
             );
         }
 
@@ -74,18 +79,18 @@ impl Inode {
     /// Opens a regular file for reading, and keeps its access time. Any other kind of file is an
     /// error.
     pub fn open(&self) -> io::Result<File> {
-        self.reopen(OFlags::RDONLY | OFlags::NOATIME)
+        self.reopen(OFlag::O_RDONLY | OFlag::O_NOATIME)
     }
 
-    pub(super) fn reopen(&self, flags: OFlags) -> io::Result<File> {
+    pub(super) fn reopen(&self, flags: OFlag) -> io::Result<File> {
         if !self.metadata.is_file() {
             return Err(not_a_regular_file());
         }
-        Ok(rustix::fs::open(self.path(), flags | OFlags::CLOEXEC, Mode::empty())?.into())
+        Ok(open(&self.path(), flags | OFlag::O_CLOEXEC, Mode::empty())?.into())
     }
 
     pub fn link_target(&self) -> io::Result<Vec<u8>> {
-        Ok(rustix::fs::readlinkat(&self.handle, "", Vec::new())?.into_bytes())
+        Ok(readlinkat(&self.handle, "")?.into_vec())
     }
 
     /// `None` keeps a value. The change clears the capabilities and the set-id bits.
@@ -104,44 +109,31 @@ impl Inode {
     /// Takes the times of the last access and of the last modification, as seconds and nanoseconds
     /// since 1970.
     pub fn set_times(&self, times: [(i64, i64); 2]) -> io::Result<()> {
-        let [last_access, last_modification] =
-            times.map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
-        let times = Timestamps { last_access, last_modification };
-        Ok(rustix::fs::utimensat(CWD, self.path(), &times, AtFlags::empty())?)
+        let [accessed, modified] = times.map(|(seconds, nanos)| TimeSpec::new(seconds, nanos));
+        let follow = UtimensatFlags::FollowSymlink;
+        Ok(utimensat(AT_FDCWD, &self.path(), &accessed, &modified, follow)?)
     }
 
     /// Returns no names on a file system without extended attributes.
     pub fn xattr_names(&self) -> io::Result<Vec<Vec<u8>>> {
-        let path = self.path();
-        if matches!(rustix::fs::listxattr_query(&path), Ok(0) | Err(Errno::NOTSUP)) {
-            return Ok(Vec::new());
+        match xattr::list_deref(self.path()) {
+            Ok(names) => Ok(names.map(OsString::into_vec).collect()),
+            Err(error) if error.raw_os_error() == Some(Errno::ENOTSUP as i32) => Ok(Vec::new()),
+            Err(error) => Err(error),
         }
-
-        let mut names = vec![0_u8; XATTR_BYTES_MAX];
-        let length = rustix::fs::listxattr(&path, &mut names[..])?;
-        Ok(names[..length]
-            .split(|byte| *byte == 0)
-            .filter(|name| !name.is_empty())
-            .map(Vec::from)
-            .collect())
     }
 
     /// Returns `None` if the file lacks the attribute.
     pub fn read_xattr(&self, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let mut value = vec![0_u8; XATTR_BYTES_MAX];
-        match rustix::fs::getxattr(self.path(), name, &mut value[..]) {
-            Ok(length) => Ok(Some(value[..length].to_vec())),
-            Err(Errno::NODATA) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        xattr::get_deref(self.path(), OsStr::from_bytes(name))
     }
 
     pub fn set_xattr(&self, name: &[u8], value: &[u8]) -> io::Result<()> {
-        Ok(rustix::fs::setxattr(self.path(), name, value, XattrFlags::empty())?)
+        xattr::set_deref(self.path(), OsStr::from_bytes(name), value)
     }
 
     pub fn remove_xattr(&self, name: &[u8]) -> io::Result<()> {
-        Ok(rustix::fs::removexattr(self.path(), name)?)
+        xattr::remove_deref(self.path(), OsStr::from_bytes(name))
     }
 
     fn path(&self) -> PathBuf {
@@ -158,10 +150,8 @@ impl AsFd for Inode {
 impl Directory {
     /// Pins an entry of any type.
     pub fn pin(&self, name: impl AsRef<OsStr>) -> io::Result<Inode> {
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Inode::of_file(
-            rustix::fs::openat(self, check_name(name.as_ref())?, flags, Mode::empty())?.into(),
-        )
+        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        Inode::of_file(openat(self, check_name(name.as_ref())?, flags, Mode::empty())?.into())
     }
 
     /// Pins an entry at any depth, as [`Self::descendant`] finds a directory.
@@ -177,7 +167,7 @@ impl Directory {
     pub fn ensure_file(&self, name: impl AsRef<OsStr>) -> io::Result<File> {
         match self.create_file(&name, 0o600) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                self.pin(name)?.reopen(OFlags::RDWR)
+                self.pin(name)?.reopen(OFlag::O_RDWR)
             }
             created => created,
         }
@@ -185,8 +175,8 @@ impl Directory {
 
     /// Creates a private file on this file system that never gets a name.
     pub fn create_unnamed_file(&self) -> io::Result<File> {
-        let flags = OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;
-        Ok(rustix::fs::openat(self, ".", flags, Mode::RUSR | Mode::WUSR)?.into())
+        let flags = OFlag::O_TMPFILE | OFlag::O_EXCL | OFlag::O_RDWR | OFlag::O_CLOEXEC;
+        Ok(openat(self, ".", flags, Mode::S_IRUSR | Mode::S_IWUSR)?.into())
     }
 
     /// Creates a pipe, a socket or a device without any permission.
@@ -196,7 +186,7 @@ impl Directory {
         kind: FileType,
         device: u64,
     ) -> io::Result<()> {
-        Ok(rustix::fs::mknodat(self, check_name(name.as_ref())?, kind, Mode::empty(), device)?)
+        Ok(mknodat(self, check_name(name.as_ref())?, kind.to_flag(), Mode::empty(), device)?)
     }
 
     /// Exchanges two entries in one step.
@@ -208,7 +198,7 @@ impl Directory {
     ) -> io::Result<()> {
         let name = check_name(name.as_ref())?;
         let other_name = check_name(other_name.as_ref())?;
-        Ok(rustix::fs::renameat_with(self, name, other, other_name, RenameFlags::EXCHANGE)?)
+        Ok(renameat2(self, name, other, other_name, RenameFlags::RENAME_EXCHANGE)?)
     }
 }
 

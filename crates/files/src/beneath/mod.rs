@@ -39,8 +39,7 @@ pub use output_file::{OutputFile, PartialFile, random_name};
 pub use resolve::{
     LinkPolicy, input_status, is_refused_link, open_input, read_input, read_input_text, real_path,
 };
-pub use rustix::fs::FileType;
-pub use status::{EntryStatus, FileId};
+pub use status::{EntryStatus, FileId, FileType};
 
 /// The most levels of directories in a path or in a walk. It bounds the stack and the open
 /// descriptors.

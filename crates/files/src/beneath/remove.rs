@@ -5,7 +5,7 @@ use super::{
     status::FileId,
 };
 use crate::ignore_not_found;
-use rustix::fs::Mode;
+use nix::{fcntl::openat, sys::stat::Mode};
 use std::{
     ffi::{OsStr, OsString},
     io,
@@ -53,8 +53,7 @@ impl Directory {
 
     /// `..` leads elsewhere after another process has moved this directory.
     fn return_to_parent(&self, expected: FileId) -> io::Result<Self> {
-        let parent =
-            Self { handle: rustix::fs::openat(self, "..", DIRECTORY_FLAGS, Mode::empty())?.into() };
+        let parent = Self { handle: openat(self, "..", DIRECTORY_FLAGS, Mode::empty())?.into() };
         if parent.id()? == expected {
             Ok(parent)
         } else {

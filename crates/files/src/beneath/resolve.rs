@@ -11,9 +11,11 @@ use super::{
     status::EntryStatus,
 };
 use crate::ignore_not_found;
-use rustix::{
-    fs::{Mode, OFlags},
-    io::Errno,
+use nix::{
+    errno::Errno,
+    fcntl::{OFlag, open, openat},
+    sys::stat::{Mode, stat},
+    unistd::geteuid,
 };
 use std::{
     ffi::{OsStr, OsString},
@@ -56,7 +58,7 @@ impl LinkPolicy {
         match self {
             Self::None | Self::TopLevel => false,
             Self::Protected => {
-                !rustix::process::geteuid().is_root()
+                !geteuid().is_root()
                     || DESCRIPTOR_PATHS.iter().any(|prefix| path.starts_with(prefix))
             }
             Self::All => true,
@@ -67,9 +69,7 @@ impl LinkPolicy {
 impl Directory {
     pub fn open(path: &Path, policy: LinkPolicy) -> io::Result<Self> {
         if policy.allows_all_links(path) {
-            return Ok(Self {
-                handle: rustix::fs::open(path, DIRECTORY_FLAGS, Mode::empty())?.into(),
-            });
+            return Ok(Self { handle: open(path, DIRECTORY_FLAGS, Mode::empty())?.into() });
         }
 
         match resolve_entry(path, policy)? {
@@ -108,7 +108,7 @@ impl Directory {
             }
         }
 
-        Err(Errno::NOENT.into())
+        Err(Errno::ENOENT.into())
     }
 }
 
@@ -137,16 +137,16 @@ pub fn open_input(path: impl AsRef<Path>) -> io::Result<File> {
     }
 
     let (directory, name) = resolve_entry(path, LinkPolicy::Protected)?;
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
     let name: &OsStr = name.as_deref().unwrap_or(".".as_ref());
-    Ok(rustix::fs::openat(&directory, name, flags, Mode::empty())?.into())
+    Ok(openat(&directory, name, flags, Mode::empty())?.into())
 }
 
 /// Describes the file that [`open_input`] would open.
 pub fn input_status(path: impl AsRef<Path>) -> io::Result<EntryStatus> {
     let path = path.as_ref();
     if LinkPolicy::Protected.allows_all_links(path) {
-        return Ok(EntryStatus::of(&rustix::fs::stat(path)?));
+        return Ok(EntryStatus::of(&stat(path)?));
     }
 
     let (directory, name) = resolve_entry(path, LinkPolicy::Protected)?;
@@ -204,9 +204,9 @@ pub(super) fn resolve_entry(
 /// Returns the error that the kernel has for such a path.
 fn missing_directory(parent: &Directory, name: &OsStr) -> io::Error {
     match parent.find(name) {
-        Ok(Some(status)) if !status.is_dir() => Errno::NOTDIR.into(),
+        Ok(Some(status)) if !status.is_dir() => Errno::ENOTDIR.into(),
         // A directory has appeared only after the lookup.
-        Ok(_) => Errno::NOENT.into(),
+        Ok(_) => Errno::ENOENT.into(),
         Err(error) => error,
     }
 }
@@ -243,7 +243,7 @@ enum Writers {
 impl Resolver {
     fn run(path: &Path, policy: LinkPolicy) -> io::Result<Self> {
         if path.as_os_str().is_empty() {
-            return Err(Errno::NOENT.into());
+            return Err(Errno::ENOENT.into());
         }
 
         let policy = if policy.allows_all_links(path) { LinkPolicy::All } else { policy };
@@ -316,7 +316,7 @@ impl Resolver {
     fn follow(&mut self, name: &OsStr, link: &EntryStatus) -> io::Result<()> {
         self.followed_links += 1;
         if self.followed_links > LINKS_MAX {
-            return Err(Errno::LOOP.into());
+            return Err(Errno::ELOOP.into());
         }
 
         let refusal = io::Error::other(RefusedLink(self.current_path().join(name)));

@@ -110,8 +110,8 @@ fn write_entry(
     header.set_uid(attributes.uid.into());
     header.set_gid(attributes.gid.into());
     header.set_mtime(attributes.modified.0.try_into().unwrap_or(0));
-    header.set_device_major(rustix::fs::major(inode.metadata.rdev()))?;
-    header.set_device_minor(rustix::fs::minor(inode.metadata.rdev()))?;
+    header.set_device_major(libc::major(inode.metadata.rdev()))?;
+    header.set_device_minor(libc::minor(inode.metadata.rdev()))?;
 
     if let Some(layout) = sparse_layout {
         layout.add_records(&mut records, [b"./", path].concat());

@@ -188,7 +188,7 @@ fn parse_device(header: &Header, records: &pax::Records) -> Option<u64> {
 
     let major = number("SCHILY.devmajor", header.device_major())?;
     let minor = number("SCHILY.devminor", header.device_minor())?;
-    Some(rustix::fs::makedev(major, minor))
+    Some(libc::makedev(major, minor))
 }
 
 /// Also returns the size.

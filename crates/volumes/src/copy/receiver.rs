@@ -6,7 +6,7 @@ use crate::{
     error::{Result, refused},
     tree::{TreeBuilder, digest, read_padded, require_space, short_hex},
 };
-use rustix::fs::FallocateFlags;
+use nix::fcntl::{FallocateFlags, fallocate};
 use std::{
     collections::HashSet,
     ffi::OsStr,
@@ -177,11 +177,11 @@ impl FileStore {
                     }
                 }
                 CopyMessage::Hole(hole) if !hole.is_empty() => {
-                    rustix::fs::fallocate(
+                    fallocate(
                         &staged.file,
-                        FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                        hole.start,
-                        hole.end - hole.start,
+                        FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE,
+                        hole.start.cast_signed(),
+                        (hole.end - hole.start).cast_signed(),
                     )
                     .map_err(io::Error::from)?;
                 }

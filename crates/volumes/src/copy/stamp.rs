@@ -50,7 +50,7 @@ pub(crate) fn is_reliable(
         return Ok(false);
     }
 
-    let file_system = rustix::fs::fstatfs(file)?.f_type as u32;
+    let file_system = nix::sys::statfs::fstatfs(file)?.filesystem_type().0 as u32;
     Ok(RELIABLE_FILE_SYSTEMS.contains(&file_system) && has_no_writer(file)?)
 }
 

@@ -77,7 +77,7 @@ impl Staging {
     }
 
     pub(super) fn sync(&self) -> Result {
-        Ok(rustix::fs::syncfs(&self.handle).map_err(io::Error::from)?)
+        Ok(nix::unistd::syncfs(&self.handle).map_err(io::Error::from)?)
     }
 
     /// Empties `volume`. Its files are deleted with the staging volume.

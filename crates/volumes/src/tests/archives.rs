@@ -158,10 +158,7 @@ fn acl_with_user(uid: u32) -> Vec<u8> {
 }
 
 fn read_xattr(node: &Node, file: &str, name: &str) -> Option<Vec<u8>> {
-    let mut value = [0_u8; 64];
-    rustix::fs::getxattr(node.data().join(file), name, &mut value[..])
-        .ok()
-        .map(|length| value[..length].to_vec())
+    xattr::get_deref(node.data().join(file), name).ok().flatten()
 }
 
 /// Has one entry of the regular type.
@@ -205,13 +202,7 @@ fn the_acls_of_gnu_tar_are_imported_unless_an_id_is_missing() {
             Node::with_files("mkdir -m 2755 dir; touch file dir/plain; touch -d @5 . * dir/*");
         let acls = [("file", access), ("dir", access), ("dir", default), (".", default)];
         for (file, name) in acls {
-            rustix::fs::setxattr(
-                source.data().join(file),
-                name,
-                &acl_with_user(uid),
-                rustix::fs::XattrFlags::empty(),
-            )
-            .unwrap();
+            xattr::set_deref(source.data().join(file), name, &acl_with_user(uid)).unwrap();
         }
         let target = Node::new();
         import(&target, &source.shell(script)).unwrap();

@@ -4,7 +4,6 @@ mod archives;
 mod moves;
 
 use crate::{channel::Channel as _, error::Result, tree::walk, *};
-use rustix::io::Errno;
 use std::{
     collections::BTreeMap,
     fs,
@@ -182,13 +181,12 @@ impl Node {
             chmod 4750 dir/a; chmod 1777 dir; chmod 700 .; touch -d @-1.25 empty; touch -h -d @1000.5 dangling dir ."#,
         );
         for (file, name, value) in XATTRS {
-            let set = rustix::fs::setxattr(
-                node.data().join(file),
-                name,
-                value,
-                rustix::fs::XattrFlags::empty(),
+            let set = xattr::set_deref(node.data().join(file), name, value)
+                .map_err(|error| error.raw_os_error());
+            assert!(
+                matches!(set, Ok(()) | Err(Some(libc::ENOTSUP | libc::EPERM))),
+                "{name}: {set:?}"
             );
-            assert!(matches!(set, Ok(()) | Err(Errno::NOTSUP | Errno::PERM)), "{name}: {set:?}");
         }
         node
     }
@@ -241,9 +239,8 @@ impl Node {
         for (file, name, _) in
             XATTRS.into_iter().chain([("dir/empty", "system.posix_acl_default", &[][..])])
         {
-            let mut value = [0_u8; 64];
-            let length = rustix::fs::getxattr(self.data().join(file), name, &mut value[..]);
-            lines.push(format!("{file} {name} {:?}", length.map(|length| &value[..length])));
+            let value = xattr::get_deref(self.data().join(file), name);
+            lines.push(format!("{file} {name} {value:?}"));
         }
         lines
     }

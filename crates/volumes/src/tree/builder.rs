@@ -253,19 +253,19 @@ fn needs_admin_capability(name: &[u8]) -> bool {
 
 /// Checks the file system of an open file or directory.
 pub fn require_space(file: &impl AsFd) -> Result {
-    let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
-    let is_full = disk.f_bavail.saturating_mul(disk.f_frsize) < RESERVED_BYTES
-        && disk.f_bavail < disk.f_blocks / 20;
-    let lacks_inodes = disk.f_favail < disk.f_files / 100;
+    let disk = nix::sys::statvfs::fstatvfs(file).map_err(io::Error::from)?;
+    let is_full = disk.blocks_available().saturating_mul(disk.fragment_size()) < RESERVED_BYTES
+        && disk.blocks_available() < disk.blocks() / 20;
+    let lacks_inodes = disk.files_available() < disk.files() / 100;
 
     if is_full || lacks_inodes { Err(refused("the disk is nearly full")) } else { Ok(()) }
 }
 
 /// Returns how much a copy may write before [`require_space`] fails.
 pub(crate) fn usable_bytes(file: &impl AsFd) -> Result<u64> {
-    let disk = rustix::fs::fstatvfs(file).map_err(io::Error::from)?;
-    let reserved = RESERVED_BYTES.min((disk.f_blocks / 20).saturating_mul(disk.f_frsize));
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserved))
+    let disk = nix::sys::statvfs::fstatvfs(file).map_err(io::Error::from)?;
+    let reserved = RESERVED_BYTES.min((disk.blocks() / 20).saturating_mul(disk.fragment_size()));
+    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()).saturating_sub(reserved))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Shares the file descriptors of the process among the connections of all its ports.
 
-use rustix::process::{Resource, getrlimit};
+use nix::sys::resource::{Resource, getrlimit};
 use std::{net::SocketAddr, sync::LazyLock, time::Duration};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -11,9 +11,9 @@ use tokio::{
 const FILES_RESERVED: usize = 256;
 
 pub fn connections_max() -> usize {
-    let files = getrlimit(Resource::Nofile)
-        .current
-        .and_then(|files| usize::try_from(files).ok())
+    let files = getrlimit(Resource::RLIMIT_NOFILE)
+        .ok()
+        .and_then(|(files, _)| usize::try_from(files).ok())
         .unwrap_or(usize::MAX);
     files.saturating_sub(FILES_RESERVED).max(files / 2).min(Semaphore::MAX_PERMITS)
 }

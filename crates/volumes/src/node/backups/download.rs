@@ -92,7 +92,7 @@ fn unpack_archive(process: BackupProcess, tree: &TreeBuilder) -> Result {
         drop(output);
 
         let unpacked = unpacking.join().expect("an archive causes no panic");
-        let broken_pipe = io::Error::from(rustix::io::Errno::PIPE);
+        let broken_pipe = io::Error::from(nix::errno::Errno::EPIPE);
         let is_pipe_broken = restored == Err(VolumeError::from(broken_pipe));
         if is_pipe_broken { unpacked.and(restored) } else { restored.and(unpacked) }
     })

@@ -353,7 +353,7 @@ impl PathStaging {
         if let Some(replaced) = replaced {
             inherit_label(staging.pin(STAGED_NAME)?, replaced)?;
         }
-        rustix::fs::syncfs(&handle).map_err(io::Error::from)?;
+        nix::unistd::syncfs(&handle).map_err(io::Error::from)?;
 
         let staged = staging.pin(STAGED_NAME)?;
         let record =

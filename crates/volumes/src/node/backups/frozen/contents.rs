@@ -111,11 +111,11 @@ impl ContentStore {
     /// `copy_file_range` makes a reflink where it can. It fails between file systems, and a real
     /// error then recurs in the plain copy.
     fn copy_range(&mut self, source: &File, base: u64, range: Range<u64>) -> Result {
-        let mut from = range.start;
-        let mut to = base + range.start;
+        let mut from = range.start.cast_signed();
+        let mut to = (base + range.start).cast_signed();
         let length = (range.end - range.start) as usize;
         let copied =
-            rustix::fs::copy_file_range(source, Some(&mut from), &self.file, Some(&mut to), length)
+            nix::fcntl::copy_file_range(source, Some(&mut from), &self.file, Some(&mut to), length)
                 .unwrap_or(0) as u64;
 
         self.count_written(copied)?;

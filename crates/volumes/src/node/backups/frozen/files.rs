@@ -14,6 +14,7 @@ use std::{
     collections::BTreeMap,
     fs::{File, Metadata},
     io::{BufWriter, Write as _},
+    os::fd::AsRawFd as _,
     os::unix::fs::MetadataExt as _,
     path::Path,
     time::SystemTime,
@@ -77,7 +78,7 @@ impl FrozenFiles {
 
         let manifest = create_unnamed(&directory)?;
         let contents = create_unnamed(&directory)?;
-        let has_reflinks = is_nearby && rustix::fs::ioctl_ficlone(&contents, &manifest).is_ok();
+        let has_reflinks = is_nearby && try_reflink(&manifest, &contents);
 
         Ok(Self {
             directory,
@@ -167,4 +168,10 @@ fn create_unnamed(directory: &Directory) -> Result<File> {
     directory
         .create_unnamed_file()
         .map_err(|error| refused(format!("could not create a file for the copy: {error}")))
+}
+
+/// Returns whether `target` now shares the blocks of `source`.
+fn try_reflink(source: &File, target: &File) -> bool {
+    // SAFETY: both descriptors are open, and the request takes no pointer.
+    unsafe { libc::ioctl(target.as_raw_fd(), libc::FICLONE, source.as_raw_fd()) == 0 }
 }
