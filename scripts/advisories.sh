@@ -12,5 +12,7 @@ ensure_cargo_deny
 status=0
 cargo deny --locked check advisories || status=1
 # The UI bundles packages that npm counts as development dependencies.
-(cd web && npm audit --package-lock-only --include dev) || status=1
+for folder in web web/type-generator; do
+	(cd "$folder" && npm audit --package-lock-only --include dev) || status=1
+done
 exit "$status"

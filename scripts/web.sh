@@ -4,12 +4,20 @@ set -eu
 cd "$(dirname "$0")/../web"
 task=${1:-build}
 
-sh ../scripts/setup.sh web
-if ! cmp -s package-lock.json node_modules/.installed; then
-	echo "web: downloading the packages of package-lock.json into web/node_modules"
+# usage: install_packages FOLDER
+install_packages() (
+	cd "../$1"
+	cmp -s package-lock.json node_modules/.installed && return
+	echo "web: downloading the packages of package-lock.json into $1/node_modules"
 	npm ci --include dev --ignore-scripts --no-audit --no-fund --loglevel error
 	cp package-lock.json node_modules/.installed
-fi
+)
+
+sh ../scripts/setup.sh web
+install_packages web
+case $task in
+dev | types | check) install_packages web/type-generator ;;
+esac
 [ "$task" = build ] || exec npm run --silent "$task"
 
 # A new bundle recompiles the manager, so unchanged sources keep the old one.
