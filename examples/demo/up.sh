@@ -16,7 +16,7 @@ build_demo() {
 	if [ -e "$SWARM_BIN_DIR/swarm-backup" ]; then
 		build_cluster --package swarm-backup
 	else
-		build_cluster --no-default-features
+		build_cluster
 	fi
 }
 

@@ -28,10 +28,10 @@ list_units() {
 	[ -s "$scratch/units" ] || fail "$(cat "$scratch/output")"
 }
 
-# usage: expect_part BUILD_COMMAND... Only the command line has a second variant, the one without age.
+# usage: expect_part BUILD_COMMAND...
 expect_part() {
 	list_units "$@"
-	others=$(comm -13 "$scratch/whole" "$scratch/units" | sed '/^swarm-cli-/d' | paste -s -d ' ')
+	others=$(comm -13 "$scratch/whole" "$scratch/units" | paste -s -d ' ')
 	[ ! "$others" ] || fail "\`$*\` compiles these again; does tests/features/Cargo.toml miss a feature? $others"
 }
 
@@ -49,12 +49,14 @@ list_units build --workspace --bins --tests
 mv "$scratch/units" "$scratch/whole"
 
 expect_part build_programs
-expect_part build_cluster --no-default-features
-expect_none 'age|swarm-backup'
+expect_part build_cluster
+expect_none 'rustic_core|swarm-backup'
 expect_part build --bins --package swarm-test-runner
 expect_none 'swarm-types|tokio'
 expect_part build --tests --package swarm-planner
 expect_none 'swarm-manager|swarm-agent|swarm-cli|tokio'
+expect_part build --tests --package swarm-tasks
+expect_none 'swarm-agent|swarm-gateway'
 expect_part build --tests --package swarm-api
 expect_none 'swarm-manager|swarm-raft|openraft'
 

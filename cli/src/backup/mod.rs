@@ -7,7 +7,6 @@
 
 mod chunk_reader;
 mod destination;
-#[cfg_attr(not(feature = "age"), path = "without_age.rs")]
 mod encryption;
 mod file;
 mod inspect;
