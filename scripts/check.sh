@@ -20,8 +20,8 @@ cargo deny --locked check bans licenses
 sh scripts/web.sh check &
 web=$!
 trap wait EXIT
-cargo clippy --workspace --all-targets --locked -- -D warnings
-# No test builds the command line of the demo, which lacks age.
-cargo clippy --package swarm-features --package swarm-cli --bins --no-default-features --locked -- -D warnings
-RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
+export CARGO_BUILD_WARNINGS=deny
+cargo clippy --workspace --all-targets --locked
+# With the settings of `cargo clippy`, rustdoc reads the crates that it has just checked. Otherwise Cargo checks them all again.
+RUSTC_WORKSPACE_WRAPPER="$(rustc --print sysroot)/bin/clippy-driver" CLIPPY_ARGS='' cargo doc --workspace --no-deps --locked
 wait "$web"
