@@ -1,8 +1,8 @@
 #!/bin/sh
-# Prints the seconds from an edit to the verdict of its tests, for four typical edits. usage: edit_to_verdict.sh [ROUNDS]
+# Prints the seconds from an edit to the verdict of its tests, for five typical edits. usage: edit_to_verdict.sh [ROUNDS]
 #
-# The second figure adds the build of all other programs and tests, which 0.2.0 made before any test. The first round of a new build
-# folder also creates the incremental caches, so discard it.
+# The second figure adds the build of all other programs and tests. The first round of a new build folder also
+# creates the incremental caches, so discard it.
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
@@ -34,7 +34,8 @@ measure() {
 }
 
 for _ in $(seq "${1:-3}"); do
-	measure agent/tasks/src/executor/docker/container_state.rs 'agent executor::'
+	measure agent/tasks/src/executor/docker/container_state.rs 'agent/tasks executor::'
+	measure agent/gateway/src/cluster/disk_usage.rs agent/gateway
 	measure manager/api/src/nodes/mod.rs 'manager/api tests::nodes'
 	measure manager/core/access/src/admission/mounts.rs manager/core/access
 	measure manager/core/planner/src/scheduler/filters.rs 'manager/core/planner placement::'
