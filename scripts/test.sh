@@ -41,6 +41,7 @@ run_test() {
 }
 
 run_test_all() {
+	export SWARM_ALL_CASES=yes
 	step "set up" sh scripts/setup.sh web unit hosts demo test
 	keep_root
 	# The downloads mostly wait for the network.

@@ -107,11 +107,10 @@ mod tests {
     use std::io::Write as _;
     use std::process::Command;
 
-    /// `cargo test` hides the output of `eprintln!`, but not a direct write.
+    /// `cargo test` hides the output of `eprintln!`, but not a direct write. A use of the scenarios
+    /// would compile all of them a second time.
     #[test]
     fn cargo_test_says_what_it_leaves_out() {
-        let checks: usize =
-            super::list_scenarios().iter().map(|scenario| scenario.select("").len()).sum();
         let mut search = Command::new("git");
         search
             .args([
@@ -125,7 +124,7 @@ mod tests {
             .current_dir(swarm_testkit::repository_root());
         let ignored = swarm_testkit::run(search).unwrap().lines().unwrap().len();
         let note = format!(
-            "{checks} checks need hosts, and {ignored} ignored tests need root or other programs. `make test-all` runs them."
+            "The checks on hosts and {ignored} ignored tests need root or other programs. `make test-all` runs them."
         );
         writeln!(std::io::stderr(), "\nnote: {note}\n").unwrap();
     }

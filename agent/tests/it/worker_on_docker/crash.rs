@@ -53,7 +53,7 @@ fn kill_after(mut agent: Child, word: &str, later: Duration) {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs a host for a minute"]
 async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
     let testbed = start_host();
     let host = testbed.host(1).docker_url();

@@ -7,7 +7,7 @@ use swarm_types::TaskState;
 use tokio::task::spawn_blocking;
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs a host for a minute"]
 async fn task_states_are_updated_after_an_engine_restart() {
     let testbed = start_host();
     let [stopping, starting] = [testbed.host(1); 2].map(Arc::clone);

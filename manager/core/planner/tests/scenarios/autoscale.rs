@@ -2,7 +2,7 @@
 //! second has one sample.
 
 use crate::world::{World, label};
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{
@@ -244,7 +244,7 @@ fn a_new_leader_waits_a_whole_window_and_a_paused_or_stopped_service_stays() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::random::cases(24))]
 
     /// The load has noise of 30 %, and a wave that is shorter than the window.
     #[test]

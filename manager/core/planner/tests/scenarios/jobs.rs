@@ -267,7 +267,7 @@ impl Event {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::random::cases(150))]
 
     #[test]
     fn a_job_never_exceeds_its_concurrency_and_eventually_completes(

@@ -663,12 +663,7 @@ fn apply_operation(world: &mut World, operation: u8, node: &str) {
 }
 
 proptest::proptest! {
-    #![proptest_config(proptest::test_runner::Config {
-        cases: 64,
-        failure_persistence: None,
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..Default::default()
-    })]
+    #![proptest_config(crate::random::cases(64))]
 
     #[test]
     fn tasks_run_only_on_the_current_copy(operations in proptest::collection::vec((0_u8..36, 0_usize..3), 0..150)) {

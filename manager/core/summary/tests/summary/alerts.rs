@@ -89,7 +89,7 @@ impl Leader {
     }
 
     fn survey(&mut self) -> Vec<String> {
-        self.world.run(SURVEY_INTERVAL);
+        self.world.advance(SURVEY_INTERVAL, |_| {});
         self.elapsed += Duration::from_secs(SURVEY_INTERVAL);
         let clock = ClockReading { wall: self.world.now, monotonic: self.elapsed };
         let state = self.world.view.state.clone();

@@ -87,6 +87,13 @@ impl World {
     /// Returns each new text of the problems, looking after every pass and every round of reports.
     pub(crate) fn run(&mut self, seconds: u64) -> Vec<String> {
         let mut texts = Vec::new();
+        self.advance(seconds, |world| texts.push(world.problem_text("")));
+        texts.dedup();
+        texts
+    }
+
+    /// Calls `observe` after every pass and every round of reports.
+    pub(crate) fn advance(&mut self, seconds: u64, mut observe: impl FnMut(&Self)) {
         for _ in 0..seconds * 2 {
             self.now = self.now.after(Duration::from_millis(500));
             let plan =
@@ -95,7 +102,7 @@ impl World {
             let records =
                 record_search(&self.view.state, &volumes_to_search(&self.view.state), &[].into());
             self.commit(Actor::Planner, records);
-            texts.push(self.problem_text(""));
+            observe(self);
             let reports = self
                 .view
                 .state
@@ -107,10 +114,8 @@ impl World {
                 })
                 .collect();
             self.commit(Actor::Agent, changes);
-            texts.push(self.problem_text(""));
+            observe(self);
         }
-        texts.dedup();
-        texts
     }
 
     fn next_status(&self, task: &Task) -> Option<TaskStatus> {

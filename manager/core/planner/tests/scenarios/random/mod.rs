@@ -458,9 +458,13 @@ fn change_spec(spec: &mut ServiceSpec, kind: u8) {
     }
 }
 
-/// Runs `count` cases with a fixed seed, so that results are reproducible. `PROPTEST_CASES` sets
-/// another count and a random seed, for a longer search.
+/// Runs cases with a fixed seed, so that results are reproducible: all `count` in `make test-all`
+/// and in CI, and otherwise their first quarter. `PROPTEST_CASES` sets another count and a random
+/// seed, for a longer search.
 pub(crate) fn cases(count: u32) -> ProptestConfig {
+    let runs_all = std::env::var_os("SWARM_ALL_CASES").is_some();
+    let count = if runs_all { count } else { count.div_ceil(4) };
+
     let config = ProptestConfig {
         failure_persistence: None,
         max_shrink_iters: 4000,
