@@ -284,7 +284,7 @@ mod tests {
     use super::*;
     use crate::{
         dataplane_loop::Request,
-        driver::state::DriverState,
+        driver_state::DriverState,
         standalone::attachments::{Attachments, NameServers},
     };
     use futures_util::FutureExt as _;

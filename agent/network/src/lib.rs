@@ -8,7 +8,8 @@
 //!   later.
 //! - `isolation` filters the packets of the tasks of restricted stacks.
 //! - `proxy` runs the reverse proxy.
-//! - `driver` is dockerd's network driver and connects containers.
+//! - `driver` is dockerd's network driver and connects containers. `driver_state` stores its
+//!   networks and endpoints.
 //! - `attachments` reports standalone containers to the managers.
 //! - `container_recovery` restarts the standalone containers that dockerd gave up on.
 //! - `engine_network_gc` removes unused networks from dockerd.
@@ -43,6 +44,7 @@ mod dataplane_loop;
 mod diagnosis;
 mod dns;
 mod driver;
+mod driver_state;
 mod engine_network_gc;
 pub mod host_network;
 mod host_ports;
@@ -88,7 +90,8 @@ pub use tunnel_process::TUNNEL;
 
 use dataplane_loop::{DataplaneLoop, Request, TunnelSettings};
 use dns::{DnsService, redirects::DnsRedirects, standby::DnsStandby};
-use driver::{Driver, state::DriverState};
+use driver::Driver;
+use driver_state::DriverState;
 use engine_network_gc::{CleanupState, EngineNetworkGc};
 use isolation::IsolationLoop;
 use proxy::{ProxyHandle, ProxyLoop};
@@ -285,7 +288,7 @@ impl Networks {
         let dataplane = Dataplane::new(prefix, Netns::current()?, userspace_tunnel(state_dir))
             .with_port_record(state_dir.join(PORT_RECORD))
             .with_forwarding(forwarding.clone());
-        let state = DriverState::open(&state_dir.join(driver::state::STATE_FILE));
+        let state = DriverState::open(&state_dir.join(driver_state::STATE_FILE));
         let dataplane_loop = DataplaneLoop::new(
             dataplane,
             config_rx.clone(),

@@ -12,7 +12,7 @@
 use super::{DnsService, gateways};
 use crate::{
     config::NetworkConfig,
-    driver::state::{DriverState, Endpoint},
+    driver_state::{DriverState, Endpoint},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -227,7 +227,7 @@ fn plan_redirects<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AttachRequest, driver::state::Attachment};
+    use crate::{AttachRequest, driver_state::Attachment};
     use swarm_types::TaskId;
 
     #[test]

@@ -15,7 +15,7 @@ use crate::{
     OPTION_ADDRESS, OPTION_ADDRESS_IPV6, OPTION_CONTAINER, OPTION_NETWORK, OPTION_TASK,
     config::MemberConfig,
     dataplane_loop::Request,
-    driver::state::{Attachment, Endpoint},
+    driver_state::{Attachment, Endpoint},
     routes::Route,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};

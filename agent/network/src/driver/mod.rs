@@ -13,7 +13,6 @@ mod hosts_file;
 mod protocol;
 mod socket;
 pub(crate) mod standby;
-pub(crate) mod state;
 
 use super::{
     dataplane_loop::Request,
@@ -21,12 +20,12 @@ use super::{
     isolation::TaskStarts,
     standalone::attachments::{AttachError, Attachments},
 };
+use crate::driver_state::DriverState;
 use protocol::{
     ACTIVATE, CreateEndpoint, CreateNetwork, DeleteNetwork, Endpoint, constant_response,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use state::DriverState;
 use std::{
     collections::BTreeSet,
     io,

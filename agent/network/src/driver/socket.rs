@@ -3,13 +3,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "only root writes these directories")]
 
-use super::{
-    Driver,
-    protocol::serve_call,
-    standby,
-    state::{DriverState, STATE_FILE},
+use super::{Driver, protocol::serve_call, standby};
+use crate::{
+    config::NetworkConfig,
+    driver_state::{DriverState, STATE_FILE},
 };
-use crate::config::NetworkConfig;
 use std::{
     ffi::OsString,
     fs, io,

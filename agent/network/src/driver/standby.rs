@@ -11,8 +11,8 @@ use super::{
     Driver,
     protocol::{ACTIVATE, constant_response, serve_call},
     socket::start_standby,
-    state::DriverState,
 };
+use crate::driver_state::DriverState;
 use serde_json::{Value, json};
 use std::{
     cell::RefCell,

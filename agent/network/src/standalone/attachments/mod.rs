@@ -17,7 +17,7 @@
 use super::container_recovery::StandaloneContainers;
 use crate::{
     config::NetworkConfig,
-    driver::state::{Attachment, DriverState, PendingDetach},
+    driver_state::{Attachment, DriverState, PendingDetach},
     options::AttachRequest,
 };
 use futures_util::future::BoxFuture;

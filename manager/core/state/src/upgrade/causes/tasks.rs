@@ -86,7 +86,9 @@ fn parse_pending(error: &str) -> CauseKind {
 /// Returns them in the order of the text.
 fn find_filters(error: &str) -> Vec<Filter> {
     let mut positions = Vec::from_iter(
-        FILTER_PHRASES.into_iter().filter_map(|(phrase, filter)| Some((error.find(phrase)?, filter))),
+        FILTER_PHRASES
+            .into_iter()
+            .filter_map(|(phrase, filter)| Some((error.find(phrase)?, filter))),
     );
     positions.sort_unstable();
     positions.into_iter().map(|(_, filter)| filter).collect()
@@ -163,7 +165,10 @@ mod tests {
             ("task: non-zero exit (128): no space", Exit { code: 128, detail: "no space".into() }),
             ("task: non-zero exit (137): dockerexec: unhealthy container", Unhealthy),
             ("No such image: a", MissingImage { detail: "a".into() }),
-            ("denied: No such image: a (pull failed: b; c)", PullFailed { detail: "denied".into() }),
+            (
+                "denied: No such image: a (pull failed: b; c)",
+                PullFailed { detail: "denied".into() },
+            ),
             (
                 "denied: No such image: a; ask an admin (pull failed: denied)",
                 ForbiddenImage { detail: "denied; ask an admin".into() },

@@ -47,7 +47,7 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     /// `id` is dockerd's id of this endpoint.
-    pub(super) fn link_spec(&self, id: &str) -> LinkSpec {
+    pub(crate) fn link_spec(&self, id: &str) -> LinkSpec {
         let Self { network, address, ipv6, mac, interface, sandbox, .. } = self.clone();
         LinkSpec { network, address, ipv6, mac, endpoint: id.to_owned(), interface, sandbox }
     }
@@ -139,11 +139,11 @@ impl DriverState {
         self.durable.networks.get(id).copied()
     }
 
-    pub(super) fn network_ids(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn network_ids(&self) -> impl Iterator<Item = &String> {
         self.durable.networks.keys()
     }
 
-    pub(super) fn standby_journal(&self) -> PathBuf {
+    pub(crate) fn standby_journal(&self) -> PathBuf {
         self.path.with_extension("journal")
     }
 
