@@ -12,6 +12,7 @@ use crate::{
 use http::StatusCode;
 use swarm_agent_peers::{cluster::FakeCluster, with_timeout};
 use swarm_pki::{CertStore, JoinToken};
+use swarm_protocol::{Call as _, calls};
 use swarm_types::{Availability, NodeId, Role};
 
 fn plan(remote: &str, token: &JoinToken) -> JoinPlan {
@@ -85,7 +86,9 @@ async fn an_outdated_manager_is_refused_before_it_records_a_node() {
     let error = join(&cluster, &cluster.shared.worker_token).await.expect_err("is refused");
 
     assert!(matches!(error, JoinError::OutdatedManager), "{error}");
-    assert!(!cluster.requests().iter().any(|request| request.contains("/ca/issue")));
+    assert!(
+        !cluster.requests().iter().any(|request| request.contains(calls::IssueCertificate::PATH))
+    );
 }
 
 #[tokio::test]
