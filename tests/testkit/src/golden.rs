@@ -26,7 +26,7 @@ impl GoldenSet {
         self.dir.join(name)
     }
 
-    /// Returns the minor release, such as `0.1`.
+    /// Returns the minor release, as `MAJOR.MINOR`.
     #[must_use]
     pub fn release(&self) -> String {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()

@@ -24,7 +24,7 @@ impl GoldenTarget {
         Ok(list_releases("repositories")?.into_iter().map(|dir| Self { dir }).collect())
     }
 
-    /// Returns the minor release, such as `0.3`.
+    /// Returns the minor release, as `MAJOR.MINOR`.
     #[must_use]
     pub fn release(&self) -> String {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()

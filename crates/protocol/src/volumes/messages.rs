@@ -132,7 +132,7 @@ pub struct ListedVolume {
     pub labels: Labels,
     pub bytes: Option<u64>,
     pub is_staging: bool,
-    /// Whether it has options of its driver. An agent of 0.2.0 does not report that.
+    /// Whether it has options of its driver.
     #[serde(default)]
     pub has_options: bool,
 }
