@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &AdoptArgs, invocation: &Invocation, cli: &Cli) ->
         Some(AdoptCommand::Finish(flags)) => &flags.args,
     })?;
 
-    if !rustix::process::geteuid().is_root() {
+    if !nix::unistd::geteuid().is_root() {
         return Err("run this command as root, on a manager of the Docker swarm".into());
     }
 

@@ -6,10 +6,9 @@
 use super::finish::FinishRecord;
 use super::hosts::HostRecord;
 use super::standalone::ContainerRecord;
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use swarm_adopt::transfer::{ServiceRecord, Side};
@@ -139,17 +138,17 @@ impl Journal {
             .map_err(failed)?;
 
         let metadata = lock.metadata().map_err(failed)?;
-        let has_other_owner = metadata.uid() != rustix::process::geteuid().as_raw();
+        let has_other_owner = metadata.uid() != nix::unistd::geteuid().as_raw();
         let is_writable_by_others = metadata.mode() & 0o022 != 0;
         if has_other_owner || is_writable_by_others {
             return Err(describe(directory, "another user can write to this directory"));
         }
 
-        flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
-            rustix::io::Errno::WOULDBLOCK => {
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => {
                 "another `swarm adopt` runs on this host: wait until it has ended".into()
             }
-            error => describe(directory, error),
+            TryLockError::Error(error) => describe(directory, error),
         })?;
 
         let path = directory.join(FILE_NAME);

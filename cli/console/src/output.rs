@@ -4,8 +4,10 @@ use crate::color;
 use crate::error::CliResult;
 use anstream::{AutoStream, ColorChoice};
 use anstyle::Style;
+use nix::libc;
 use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
+use std::os::fd::AsRawFd;
 use tokio::io::{Interest, unix::AsyncFd};
 
 /// Used if the size of the terminal is unknown.
@@ -105,7 +107,7 @@ pub async fn unless_stdout_closed<T>(next: impl Future<Output = T>) -> CliResult
 
 async fn stdout_closed() {
     // SAFETY: nothing here closes standard output or puts another file in its place.
-    let out = unsafe { AsyncFd::register_with_interest(rustix::stdio::stdout(), Interest::ERROR) };
+    let out = unsafe { AsyncFd::register_with_interest(std::io::stdout(), Interest::ERROR) };
     // A regular file cannot be polled and has no reader that could close it.
     if let Ok(out) = out
         && out.ready(Interest::ERROR).await.is_ok()
@@ -128,7 +130,7 @@ pub struct TerminalSize {
 
 /// Returns the size of standard output, or `None` if it is not a terminal.
 pub fn terminal_size() -> Option<TerminalSize> {
-    let size = rustix::termios::tcgetwinsize(rustix::stdio::stdout()).ok()?;
+    let size = read_window_size(std::io::stdout())?;
     let known_or = |cells: u16, default| if cells == 0 { default } else { usize::from(cells) };
     Some(TerminalSize {
         rows: known_or(size.ws_row, HEIGHT),
@@ -137,10 +139,18 @@ pub fn terminal_size() -> Option<TerminalSize> {
 }
 
 pub fn help_width() -> usize {
-    match rustix::termios::tcgetwinsize(rustix::stdio::stdin()) {
-        Ok(size) if size.ws_col > 0 => usize::from(size.ws_col),
+    match read_window_size(std::io::stdin()) {
+        Some(size) if size.ws_col > 0 => usize::from(size.ws_col),
         _ => WIDTH,
     }
+}
+
+/// Returns `None` for anything but a terminal. An unknown size is 0.
+pub fn read_window_size(terminal: impl AsRawFd) -> Option<libc::winsize> {
+    let mut size = libc::winsize { ws_row: 0, ws_col: 0, ws_xpixel: 0, ws_ypixel: 0 };
+    // SAFETY: the request writes one `winsize`.
+    let status = unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCGWINSZ, &raw mut size) };
+    (status == 0).then_some(size)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::error::CliResult;
 use crate::output::{print, warn};
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use std::io::{self, Write};
 
 /// Writes `prompt` to `output`, and reads one line with terminal echo disabled. Standard input must
@@ -11,8 +11,8 @@ pub fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Result<Stri
     let stdin = io::stdin();
     let shown = tcgetattr(&stdin)?;
     let mut hidden = shown.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
+    hidden.local_flags.remove(LocalFlags::ECHO);
+    tcsetattr(&stdin, SetArg::TCSAFLUSH, &hidden)?;
 
     let mut line = String::new();
     let result = write!(output, "{prompt}")
@@ -20,7 +20,7 @@ pub fn read_hidden_line(prompt: &str, mut output: impl Write) -> io::Result<Stri
         .and_then(|()| stdin.read_line(&mut line));
 
     // The terminal gets its echo back even if the read has failed.
-    tcsetattr(&stdin, OptionalActions::Now, &shown)?;
+    tcsetattr(&stdin, SetArg::TCSANOW, &shown)?;
     writeln!(output)?;
     result.map(|_| line)
 }

@@ -1,6 +1,5 @@
 //! Names backup files, and publishes them atomically.
 
-use rustix::fs::{FlockOperation, flock};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -66,7 +65,7 @@ impl Destination {
             let partial = PartialFile::create(&self.directory, PARTIAL_PREFIX, PARTIAL_SUFFIX)?;
             // On a file system without locks, other runs cannot lock the file either and leave it
             // alone.
-            let _ = flock(partial.file(), FlockOperation::LockExclusive);
+            let _ = partial.file().lock();
             // Another run may have removed the file before it was locked.
             if partial.has_its_name()? {
                 return Ok(partial);
@@ -103,7 +102,7 @@ impl Destination {
 
     fn remove_if_unlocked(&self, name: &OsString) -> io::Result<()> {
         let file = self.directory.open_file(name)?;
-        flock(&file, FlockOperation::NonBlockingLockShared)?;
+        file.try_lock_shared()?;
         self.directory.remove_file(name)
     }
 }

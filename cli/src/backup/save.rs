@@ -12,7 +12,7 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use rustix::process::{getpriority_process, setpriority_process};
+use nix::libc::{PRIO_PROCESS, getpriority, setpriority};
 use std::io;
 use std::path::PathBuf;
 use std::sync::mpsc::SyncSender;
@@ -52,8 +52,8 @@ pub(super) async fn run(args: &SaveArgs, invocation: &Invocation, cli: &Cli) -> 
     let recipients = Recipients::load(&args.encryption)?;
 
     // New threads inherit the priority. The backup also works if the change fails.
-    let _ = getpriority_process(None)
-        .and_then(|niceness| setpriority_process(None, niceness.max(NICENESS)));
+    // SAFETY: the calls take no pointer.
+    unsafe { setpriority(PRIO_PROCESS, 0, getpriority(PRIO_PROCESS, 0).max(NICENESS)) };
 
     let path = save_backup(cli, &recipients, &destination).await.map_err(failed)?;
     print_line(&format!("Saved the swarm to {}.", path.display()))?;

@@ -5,13 +5,12 @@ use super::flags::parse;
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
-use crate::output::write_bytes;
+use crate::output::{read_window_size, write_bytes};
 use crate::query::escape;
 use futures_util::{StreamExt as _, stream};
-use rustix::stdio::{stdin, stdout};
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, stdin, stdout};
 use swarm_console::frames::{Frame, FrameDecoder};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
@@ -183,7 +182,7 @@ fn write_line(is_stderr: bool, prefix: &str, line: &[u8]) -> CliResult {
 /// Gives the terminal of the exec the size of this one, now and after each change.
 async fn follow_window_size(path: &str, cli: &Cli) -> CliResult {
     let mut changes = signal(SignalKind::window_change())?;
-    while let Ok(size) = tcgetwinsize(stdout()) {
+    while let Some(size) = read_window_size(stdout()) {
         let resize = format!("{path}/resize?h={}&w={}", size.ws_row, size.ws_col);
         // The request fails if the command has just exited. The output continues in any case.
         drop(cli.api.client().post(&resize).finish().await);
@@ -199,8 +198,8 @@ impl RawMode {
     fn enter() -> std::io::Result<Self> {
         let original = tcgetattr(stdin())?;
         let mut raw = original.clone();
-        raw.make_raw();
-        tcsetattr(stdin(), OptionalActions::Now, &raw)?;
+        cfmakeraw(&mut raw);
+        tcsetattr(stdin(), SetArg::TCSANOW, &raw)?;
         Ok(Self(original))
     }
 }
@@ -208,6 +207,6 @@ impl RawMode {
 impl Drop for RawMode {
     fn drop(&mut self) {
         // This fails only if the terminal is gone.
-        let _ = tcsetattr(stdin(), OptionalActions::Now, &self.0);
+        let _ = tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
     }
 }

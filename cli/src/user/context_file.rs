@@ -1,6 +1,6 @@
 //! Writes the archive that `docker context import` reads.
 
-use rustix::fs::{Access, access};
+use nix::unistd::{AccessFlags, access};
 use serde_json::json;
 use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::path::Path;
@@ -28,7 +28,7 @@ impl ContextFile {
 
         let output = OutputFile::create(Path::new(target))?;
         // The rename would also replace a file that the user may not change.
-        swarm_files::ignore_not_found(access(target, Access::WRITE_OK).map_err(io::Error::from))?;
+        swarm_files::ignore_not_found(access(target, AccessFlags::W_OK).map_err(io::Error::from))?;
 
         output.file().write_all(&[0; RESERVED_BYTES])?;
         output.file().rewind()?;

@@ -199,7 +199,7 @@ fn a_backup_into_a_directory_removes_only_stale_partial_files() {
     let partial = ".swarm-backup-active.partial";
     fixture.run_shell(&format!("cd out && touch .swarm-backup-stale.partial {partial} {old}"));
     let active = File::open(fixture.path("out").join(partial)).unwrap();
-    rustix::fs::flock(&active, rustix::fs::FlockOperation::LockExclusive).unwrap();
+    active.lock().unwrap();
 
     let run = fixture.run("backup --recipients-file recipients out");
 

@@ -74,8 +74,8 @@ fn interrupted(daemon: &FakeDaemon, line: &str) -> CliOutput {
         assert!(started.elapsed() < Duration::from_secs(120), "the CLI did not poll twice");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let pid = rustix::process::Pid::from_child(&child);
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("it exists");
+    let pid = nix::unistd::Pid::from_raw(child.id().cast_signed());
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).expect("it exists");
     CliOutput::from_process(&child.wait_with_output().expect("the CLI exits"))
 }
 

@@ -3,8 +3,8 @@
 use crate::cli::{Api, Cli};
 use crate::error::CliResult;
 use crate::wait::within;
-use rustix::fs::{Access, access};
-use rustix::io::Errno;
+use nix::errno::Errno;
+use nix::unistd::{AccessFlags, access};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -131,13 +131,13 @@ async fn observe_version(api: &Api, endpoint: &str) -> Option<String> {
 /// The package starts an idle agent on the operator's machine too, whose socket most users may not
 /// open.
 fn has_usable_agent() -> CliResult<bool> {
-    match access(DEFAULT_SOCKET, Access::WRITE_OK) {
-        Err(Errno::ACCESS) if input_status(MANAGER_ARGUMENTS).is_ok() => {
+    match access(DEFAULT_SOCKET, AccessFlags::W_OK) {
+        Err(Errno::EACCES) if input_status(MANAGER_ARGUMENTS).is_ok() => {
             Err("this machine is a manager; add hosts to its swarm as root or in the group \
                  docker, or ignore it with --new"
                 .into())
         }
-        Err(Errno::ACCESS | Errno::NOENT) => Ok(false),
+        Err(Errno::EACCES | Errno::ENOENT) => Ok(false),
         _ => Ok(true),
     }
 }

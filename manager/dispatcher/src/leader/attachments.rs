@@ -1,7 +1,7 @@
 //! Attaches standalone containers to cluster networks and detaches them. The leader handles each
 //! request outside its main loop. Any manager resolves network names.
 
-use super::to_response;
+use super::write_result::to_response;
 use crate::{networks, now};
 use swarm_planner::attachments::{
     AttachError, AttachPlan, ContainerAttachment, attach_container, attachable_network,

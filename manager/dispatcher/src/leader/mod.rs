@@ -11,6 +11,7 @@ mod node_claims;
 mod node_writes;
 mod statuses;
 mod timing;
+mod write_result;
 
 pub use timing::Timing;
 
@@ -23,7 +24,7 @@ use statuses::{StatusRequest, commit_statuses};
 use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, Node, Object};
-use swarm_store::{Leadership, ProposeError, Store, barrier::TermBarrier, loops::Loops};
+use swarm_store::{Leadership, Store, barrier::TermBarrier, loops::Loops};
 use swarm_types::{NodeId, NodeState, Release, Timestamp, limits::truncate_status_text};
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
@@ -480,17 +481,5 @@ impl LeaderTerm {
                 drop(response_tx.send(LeaderResponse::Done));
             }
         }
-    }
-}
-
-/// Converts the result of a write. `objects` names what it changes, such as "the tasks".
-fn to_response(result: Result<(), ProposeError>, objects: &str) -> LeaderResponse {
-    match result {
-        Ok(()) => LeaderResponse::Done,
-        Err(ProposeError::Conflict(_)) => {
-            LeaderResponse::Failed(format!("{objects} kept changing"))
-        }
-        Err(ProposeError::NotLeader(_)) => LeaderResponse::NotLeader,
-        Err(error) => LeaderResponse::Failed(error.to_string()),
     }
 }

@@ -8,7 +8,7 @@ use super::{
     host_choice::{Candidate, record_copy},
     liveness::{DownCause, Liveness},
     node_claims::restrict_claims,
-    to_response,
+    write_result::to_response,
 };
 use crate::now;
 use futures_util::future::BoxFuture;

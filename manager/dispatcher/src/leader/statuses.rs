@@ -3,7 +3,7 @@
 //! One commit is in flight at a time. So a node's earlier report never overwrites a later one, even
 //! if different managers forward them.
 
-use super::to_response;
+use super::write_result::to_response;
 use crate::now;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_protocol::{LeaderResponse, StatusReport};
