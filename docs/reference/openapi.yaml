@@ -1,5 +1,5 @@
 # `make reference` generates this file from `manager/api/src/endpoints.rs`.
-openapi: 3.1.0
+openapi: "3.1.0"
 info:
   description: |
     The agent's socket serves the Docker Engine API. This file describes only the endpoints that Docker lacks.
@@ -25,7 +25,7 @@ servers:
 - description: The Unix socket /run/swarm/swarm.sock. The host name is ignored.
   url: http://localhost
 paths:
-  /exec/{id}/ws:
+  "/exec/{id}/ws":
     get:
       description: Only the API port serves it. Both sides send binary messages of at most 256 KiB. The close code is 1000 only if the process has ended. If the client leaves first, the process receives Ctrl-C and Ctrl-D.
       operationId: startTerminal
@@ -36,33 +36,33 @@ paths:
         schema:
           type: string
       responses:
-        '101':
+        "101":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start an exec with a TTY on a WebSocket
       x-right: exec
       x-served-by: manager
   /swarm/alert-silences:
     post:
-      description: ''
+      description: ""
       operationId: silenceAlerts
       parameters: []
       requestBody:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SilenceRequest'
+              $ref: "#/components/schemas/SilenceRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Silence'
+                $ref: "#/components/schemas/Silence"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start, replace or end the silence of a subject
       x-right: cluster
       x-served-by: manager
@@ -72,20 +72,20 @@ paths:
       operationId: listAlerts
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/AlertStatus'
+                $ref: "#/components/schemas/AlertStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the channels of alerts, the silences and the last alerts
       x-right: cluster
       x-served-by: manager
-  /swarm/alerts/{id}:
+  "/swarm/alerts/{id}":
     delete:
-      description: ''
+      description: ""
       operationId: removeAlertChannel
       parameters:
       - in: path
@@ -94,15 +94,15 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a channel of alerts
       x-right: cluster
       x-served-by: manager
     post:
-      description: ''
+      description: ""
       operationId: addAlertChannel
       parameters:
       - in: path
@@ -114,21 +114,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/AlertChannelCreate'
+              $ref: "#/components/schemas/AlertChannelCreate"
         required: true
       responses:
-        '201':
+        "201":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/AlertChannel'
+                $ref: "#/components/schemas/AlertChannel"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Add a channel of alerts under this name
       x-right: cluster
       x-served-by: manager
-  /swarm/alerts/{id}/test:
+  "/swarm/alerts/{id}/test":
     post:
       description: A failed delivery gets status 502.
       operationId: testAlertChannel
@@ -139,10 +139,10 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Send a test message from the leader to a channel
       x-right: cluster
       x-served-by: manager
@@ -163,28 +163,28 @@ paths:
         required: false
         schema:
           type: boolean
-      - description: ''
+      - description: ""
         in: query
         name: user
         required: false
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: stack
         required: false
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/x-ndjson:
               schema:
-                $ref: '#/components/schemas/AuditRecord'
+                $ref: "#/components/schemas/AuditRecord"
                 description: One object per line.
           description: One record per line, oldest first.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read the audit log
       x-right: audit
       x-served-by: manager
@@ -197,13 +197,13 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/AuditRecord'
+              $ref: "#/components/schemas/AuditRecord"
         required: true
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Append a record to the audit log
       x-right: cluster
       x-served-by: manager
@@ -213,20 +213,20 @@ paths:
       operationId: backup
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/octet-stream:
               schema:
                 type: string
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Stream a consistent copy of the cluster's state
       x-right: cluster
       x-served-by: manager
   /swarm/backup-runs:
     get:
-      description: ''
+      description: ""
       operationId: listBackupRuns
       parameters:
       - description: Selects this run instead, also if it is one of the last that have ended.
@@ -236,16 +236,16 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/BackupRunStatus'
+                  $ref: "#/components/schemas/BackupRunStatus"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the active backups and verifications with their progress
       x-right: read
       x-served-by: manager
@@ -255,10 +255,10 @@ paths:
       operationId: recordBackup
       parameters: []
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Record the present time as the time of the last backup
       x-right: cluster
       x-served-by: manager
@@ -274,14 +274,14 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/BackupListing'
+                $ref: "#/components/schemas/BackupListing"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the data with and without backups
       x-right: read
       x-served-by: manager
@@ -294,13 +294,13 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/BackupSelection'
+              $ref: "#/components/schemas/BackupSelection"
         required: true
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Let the backups from before a loss of data or a shorter retention expire
       x-right: deploy
       x-served-by: manager
@@ -310,14 +310,14 @@ paths:
       operationId: disableBackups
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/BackupSettingsStatus'
+                $ref: "#/components/schemas/BackupSettingsStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Stop the backups and their active runs
       x-right: cluster
       x-served-by: manager
@@ -330,17 +330,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/BackupEnableRequest'
+              $ref: "#/components/schemas/BackupEnableRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/BackupSettingsStatus'
+                $ref: "#/components/schemas/BackupSettingsStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Enable the backups, or change their settings
       x-right: cluster
       x-served-by: manager
@@ -359,13 +359,13 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/BackupSelection'
+              $ref: "#/components/schemas/BackupSelection"
         required: true
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Give up the snapshots that are missing in the target
       x-right: cluster
       x-served-by: manager
@@ -378,40 +378,40 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/BackupSelection'
+              $ref: "#/components/schemas/BackupSelection"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StartedBackupRun'
+                $ref: "#/components/schemas/StartedBackupRun"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start a backup
       x-right: scale
       x-served-by: manager
   /swarm/backups/verify:
     post:
-      description: ''
+      description: ""
       operationId: verifyBackups
       parameters: []
       requestBody:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/BackupSelection'
+              $ref: "#/components/schemas/BackupSelection"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StartedBackupRun'
+                $ref: "#/components/schemas/StartedBackupRun"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start to read backups back from the target
       x-right: scale
       x-served-by: manager
@@ -433,15 +433,15 @@ paths:
               type: string
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/x-ndjson:
               schema:
-                $ref: '#/components/schemas/BuildEvent'
+                $ref: "#/components/schemas/BuildEvent"
                 description: One object per line.
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Build an image on this manager and pin it
       x-right: cluster
       x-served-by: agent
@@ -451,20 +451,20 @@ paths:
       operationId: listConfigVersions
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/PayloadUsage'
+                  $ref: "#/components/schemas/PayloadUsage"
                 type: array
           description: A config without an entry is at version 1, and no visible service uses it.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the versions of configs that services run
       x-right: read
       x-served-by: manager
-  /swarm/dns-zones/{id}:
+  "/swarm/dns-zones/{id}":
     delete:
       description: Serves `swarm route zone rm`.
       operationId: removeDnsZone
@@ -481,10 +481,10 @@ paths:
         schema:
           type: boolean
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a DNS zone
       x-right: cluster
       x-served-by: manager
@@ -501,17 +501,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/DnsZoneSpec'
+              $ref: "#/components/schemas/DnsZoneSpec"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/UpdateResponse'
+                $ref: "#/components/schemas/UpdateResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Store or replace a DNS zone
       x-right: cluster
       x-served-by: manager
@@ -520,23 +520,23 @@ paths:
       description: Serves `swarm doctor`. The request needs neither dockerd nor a leader, and a failed check is a finding with status 200. On a manager, the agent adds the findings that the leader collects from all nodes, and waits up to 25 s for them. On a worker, and without a leader, the response covers only this host.
       operationId: doctor
       parameters:
-      - description: '`cluster` checks all nodes. `local` checks this host. `setup` returns only the problems of this host that matter after an init or a join. The default is `cluster`.'
+      - description: "`cluster` checks all nodes. `local` checks this host. `setup` returns only the problems of this host that matter after an init or a join. The default is `cluster`."
         in: query
         name: scope
         required: false
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/Finding'
+                  $ref: "#/components/schemas/Finding"
                 type: array
           description: The findings. Except with `setup`, they include the checks that passed.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Check the hosts, the cluster and the paths between nodes
       x-right: cluster
       x-served-by: agent
@@ -546,13 +546,13 @@ paths:
       operationId: readLeaderFaults
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema: true
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read the faults that only the leader observes
       x-right: cluster
       x-served-by: manager
@@ -562,14 +562,14 @@ paths:
       operationId: login
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/User'
+                $ref: "#/components/schemas/User"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Check a credential and record a login
       x-right: read
       x-served-by: manager
@@ -582,23 +582,23 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/LoginLinkRequest'
+              $ref: "#/components/schemas/LoginLinkRequest"
         required: true
       responses:
-        '201':
+        "201":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/LoginLink'
+                $ref: "#/components/schemas/LoginLink"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Issue a link that logs one browser in
       x-right: read
       x-served-by: manager
   /swarm/logs:
     get:
-      description: 'Needs the right `logs`, and exactly one of `stack`, `service` and `task`. The existing lines come first, in the order of their times: at most 50,000 lines and 8 MiB. A request reads at most 200 tasks on 50 nodes, running tasks first. A `system` line says what is left out. With `follow`, the lines of a node that needs more than three seconds come later.'
+      description: "Needs the right `logs`, and exactly one of `stack`, `service` and `task`. The existing lines come first, in the order of their times: at most 50,000 lines and 8 MiB. A request reads at most 200 tasks on 50 nodes, running tasks first. A `system` line says what is left out. With `follow`, the lines of a node that needs more than three seconds come later."
       operationId: readLogs
       parameters:
       - description: The number of existing lines of all tasks together, or `all`. Among more than ten tasks, each has a limited share. The default is `all`.
@@ -637,34 +637,34 @@ paths:
         required: false
         schema:
           type: boolean
-      - description: ''
+      - description: ""
         in: query
         name: stack
         required: false
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: service
         required: false
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: task
         required: false
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/x-ndjson:
               schema:
-                $ref: '#/components/schemas/LogLine'
+                $ref: "#/components/schemas/LogLine"
                 description: One object per line.
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read the log of a stack, a service or a task
       x-right: logs
       x-served-by: manager
@@ -721,33 +721,33 @@ paths:
         required: false
         schema:
           type: boolean
-      - description: ''
+      - description: ""
         in: query
         name: stack
         required: false
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: service
         required: false
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: task
         required: false
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/octet-stream:
               schema:
                 type: string
           description: Docker's multiplexed stream, also for a task with a terminal.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Stream the log of a stack, a service or a task
       x-right: logs
       x-served-by: manager
@@ -763,20 +763,20 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/NodeDiagnosis'
+                  $ref: "#/components/schemas/NodeDiagnosis"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Compare the observed and the desired network state of each node
       x-right: cluster
       x-served-by: manager
-  /swarm/nodes/{id}/devices:
+  "/swarm/nodes/{id}/devices":
     get:
       description: Serves `swarm node inspect --pretty`. The list is empty for a client of named stacks.
       operationId: listNodeDevices
@@ -787,16 +787,16 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/DeviceStatus'
+                  $ref: "#/components/schemas/DeviceStatus"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the counted devices of a node
       x-right: read
       x-served-by: manager
@@ -806,14 +806,14 @@ paths:
       operationId: cancelRebalance
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Rebalance'
+                $ref: "#/components/schemas/Rebalance"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Cancel the moves that have not begun
       x-right: cluster
       x-served-by: manager
@@ -822,14 +822,14 @@ paths:
       operationId: inspectRebalance
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Rebalance'
+                $ref: "#/components/schemas/Rebalance"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Show the last rebalance that had moves
       x-right: cluster
       x-served-by: manager
@@ -838,14 +838,14 @@ paths:
       operationId: startRebalance
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Rebalance'
+                $ref: "#/components/schemas/Rebalance"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Plan and start a rebalance
       x-right: cluster
       x-served-by: manager
@@ -855,14 +855,14 @@ paths:
       operationId: planRebalance
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Rebalance'
+                $ref: "#/components/schemas/Rebalance"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Plan a rebalance and change nothing
       x-right: cluster
       x-served-by: manager
@@ -879,22 +879,22 @@ paths:
               type: object
         required: true
       responses:
-        '200':
+        "200":
           description: The addresses are stored, and the node connects in the background. The body is empty.
-        '400':
-          $ref: '#/components/responses/Error'
+        "400":
+          $ref: "#/components/responses/Error"
           description: The body or an address is invalid.
-        '413':
-          $ref: '#/components/responses/Error'
+        "413":
+          $ref: "#/components/responses/Error"
           description: The body is larger than 4 MiB.
-        '500':
-          $ref: '#/components/responses/Error'
+        "500":
+          $ref: "#/components/responses/Error"
           description: The agent could not save its state.
-        '503':
-          $ref: '#/components/responses/Error'
+        "503":
+          $ref: "#/components/responses/Error"
           description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Change the addresses of this node, or the manager that it contacts
       x-right: cluster
       x-served-by: agent
@@ -904,20 +904,20 @@ paths:
       operationId: listRegistryLogins
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/RegistryLoginStatus'
+                  $ref: "#/components/schemas/RegistryLoginStatus"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the stored logins to registries
       x-right: read
       x-served-by: manager
-  /swarm/registries/{id}:
+  "/swarm/registries/{id}":
     delete:
       description: Serves `swarm registry logout`.
       operationId: removeRegistryLogin
@@ -934,14 +934,14 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove the login to a registry
       x-right: deploy
       x-served-by: manager
-  /swarm/registries/{id}/login:
+  "/swarm/registries/{id}/login":
     post:
       description: Serves `swarm registry login`. It restarts no task. A login that the registry refuses is not stored. A helper, and a login without a stack, need the right `cluster`.
       operationId: storeRegistryLogin
@@ -961,17 +961,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/RegistryLoginRequest'
+              $ref: "#/components/schemas/RegistryLoginRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/UpdateResponse'
+                $ref: "#/components/schemas/UpdateResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Store or replace the login to a registry
       x-right: deploy
       x-served-by: manager
@@ -981,10 +981,10 @@ paths:
       operationId: renewExpired
       parameters: []
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Let nodes renew their expired certificates through this manager for one hour
       x-right: cluster
       x-served-by: manager
@@ -1030,26 +1030,26 @@ paths:
               type: string
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 type: string
           description: The id of this node.
-        '400':
-          $ref: '#/components/responses/Error'
+        "400":
+          $ref: "#/components/responses/Error"
           description: The body is not a backup, a newer version wrote it, or a parameter is invalid.
-        '413':
-          $ref: '#/components/responses/Error'
+        "413":
+          $ref: "#/components/responses/Error"
           description: The body is larger than 16 GiB.
-        '500':
-          $ref: '#/components/responses/Error'
+        "500":
+          $ref: "#/components/responses/Error"
           description: The manager did not start with this backup, or the agent could not save its state.
-        '503':
-          $ref: '#/components/responses/Error'
+        "503":
+          $ref: "#/components/responses/Error"
           description: This host or its dockerd is already in a swarm, or the operation was interrupted.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start the cluster of a backup, with this host as its only manager
       x-right: cluster
       x-served-by: agent
@@ -1092,29 +1092,29 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/ClusterRestore'
+              $ref: "#/components/schemas/ClusterRestore"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 type: string
           description: The id of this node.
-        '400':
-          $ref: '#/components/responses/Error'
+        "400":
+          $ref: "#/components/responses/Error"
           description: The request is invalid, the key is wrong, or the target has no intact backup.
-        '500':
-          $ref: '#/components/responses/Error'
+        "500":
+          $ref: "#/components/responses/Error"
           description: The manager did not start with this backup, or the agent could not save its state.
-        '502':
-          $ref: '#/components/responses/Error'
+        "502":
+          $ref: "#/components/responses/Error"
           description: The target did not respond.
-        '503':
-          $ref: '#/components/responses/Error'
+        "503":
+          $ref: "#/components/responses/Error"
           description: This host or its dockerd is already in a swarm, or the operation was interrupted.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start the cluster of the newest backup in a target, with its volumes and images
       x-right: cluster
       x-served-by: agent
@@ -1124,14 +1124,14 @@ paths:
       operationId: listRoutes
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/RouteList'
+                $ref: "#/components/schemas/RouteList"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the routes of the reverse proxy with their certificates and problems
       x-right: read
       x-served-by: manager
@@ -1156,17 +1156,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/RouteImport'
+              $ref: "#/components/schemas/RouteImport"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/RouteImportPlan'
+                $ref: "#/components/schemas/RouteImportPlan"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Store settings, zones and certificates of the proxy in one write
       x-right: cluster
       x-served-by: manager
@@ -1176,20 +1176,20 @@ paths:
       operationId: listSecretVersions
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/PayloadUsage'
+                  $ref: "#/components/schemas/PayloadUsage"
                 type: array
           description: A secret without an entry is at version 1, and no visible service uses it.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the versions of secrets that services run
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/autoscale:
+  "/swarm/services/{id}/autoscale":
     get:
       description: Serves `swarm service inspect --pretty`. The leader responds.
       operationId: inspectAutoscaling
@@ -1200,20 +1200,20 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 anyOf:
-                - $ref: '#/components/schemas/AutoscaleStatus'
-                - type: 'null'
+                - $ref: "#/components/schemas/AutoscaleStatus"
+                - type: "null"
           description: The status, or `null` if the service is not autoscaled.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Describe the autoscaling of a service
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/canary:
+  "/swarm/services/{id}/canary":
     get:
       description: Serves `swarm service inspect --pretty`. The counts of requests are about ten seconds old.
       operationId: inspectCanary
@@ -1224,22 +1224,22 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 anyOf:
-                - $ref: '#/components/schemas/CanaryStatus'
-                - type: 'null'
+                - $ref: "#/components/schemas/CanaryStatus"
+                - type: "null"
           description: The canary, or `null` if none waits for its promotion.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Describe the canary of a service
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/diff:
+  "/swarm/services/{id}/diff":
     get:
-      description: ''
+      description: ""
       operationId: diffServiceRevisions
       parameters:
       - in: path
@@ -1260,22 +1260,22 @@ paths:
         schema:
           type: integer
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/ObjectChange'
+                  $ref: "#/components/schemas/ObjectChange"
                 type: array
           description: The service if it differs. The count is no part of a revision.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Compare two revisions of a service
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/history:
+  "/swarm/services/{id}/history":
     get:
-      description: ''
+      description: ""
       operationId: listServiceRevisions
       parameters:
       - in: path
@@ -1284,20 +1284,20 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/Revision'
+                  $ref: "#/components/schemas/Revision"
                 type: array
           description: The revisions, newest first.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the revisions of a service
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/obstacles:
+  "/swarm/services/{id}/obstacles":
     get:
       description: Serves each command that waits for a service.
       operationId: inspectObstacles
@@ -1308,18 +1308,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ServiceObstacles'
+                $ref: "#/components/schemas/ServiceObstacles"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List what keeps a service from working
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/plan:
+  "/swarm/services/{id}/plan":
     post:
       description: It takes the request of Docker's `POST /services/{id}/update`, fails as that would, and stores nothing.
       operationId: planService
@@ -1329,13 +1329,13 @@ paths:
         required: true
         schema:
           type: string
-      - description: ''
+      - description: ""
         in: query
         name: version
         required: true
         schema:
           type: integer
-      - description: '`previous` plans a rollback.'
+      - description: "`previous` plans a rollback."
         in: query
         name: rollback
         required: false
@@ -1349,18 +1349,18 @@ paths:
               type: object
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StackPlan'
+                $ref: "#/components/schemas/StackPlan"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Show what an update of a service would change
       x-right: scale
       x-served-by: manager
-  /swarm/services/{id}/promote:
+  "/swarm/services/{id}/promote":
     post:
       description: Serves `swarm service promote`. All canary tasks must run.
       operationId: promoteCanary
@@ -1377,14 +1377,14 @@ paths:
         schema:
           type: integer
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start the rolling update of a service to its canary
       x-right: deploy
       x-served-by: manager
-  /swarm/services/{id}/resume:
+  "/swarm/services/{id}/resume":
     post:
       description: Serves `swarm service resume`. A job that its label suspends gets status 409.
       operationId: resumeJob
@@ -1395,14 +1395,14 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Resume the schedule of a job
       x-right: scale
       x-served-by: manager
-  /swarm/services/{id}/rollback:
+  "/swarm/services/{id}/rollback":
     post:
       description: It refuses a job. It keeps the number of replicas, unless `swarm.volume.writers` returns from `many` to `one`.
       operationId: rollBackService
@@ -1425,18 +1425,18 @@ paths:
         schema:
           type: integer
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/UpdateResponse'
+                $ref: "#/components/schemas/UpdateResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Return a service to a revision
       x-right: deploy
       x-served-by: manager
-  /swarm/services/{id}/run:
+  "/swarm/services/{id}/run":
     post:
       description: Serves `swarm service run`. A forbidden overlap gets status 409.
       operationId: startRun
@@ -1447,18 +1447,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StartedRun'
+                $ref: "#/components/schemas/StartedRun"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start a run of a scheduled job now
       x-right: scale
       x-served-by: manager
-  /swarm/services/{id}/runs:
+  "/swarm/services/{id}/runs":
     get:
       description: Serves `swarm service runs`. A service without a schedule gets status 400.
       operationId: listRuns
@@ -1469,18 +1469,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ScheduleStatus'
+                $ref: "#/components/schemas/ScheduleStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Describe the schedule of a job and its last runs
       x-right: read
       x-served-by: manager
-  /swarm/services/{id}/suspend:
+  "/swarm/services/{id}/suspend":
     post:
       description: Serves `swarm service suspend`. The spec and the active runs do not change.
       operationId: suspendJob
@@ -1491,10 +1491,10 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Suspend the schedule of a job
       x-right: scale
       x-served-by: manager
@@ -1504,10 +1504,10 @@ paths:
       operationId: logOutBrowser
       parameters: []
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: End the session of the request
       x-right: read
       x-served-by: manager
@@ -1516,14 +1516,14 @@ paths:
       operationId: inspectSession
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Session'
+                $ref: "#/components/schemas/Session"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Describe the client and its manager
       x-right: read
       x-served-by: manager
@@ -1535,17 +1535,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SessionCreate'
+              $ref: "#/components/schemas/SessionCreate"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SessionKey'
+                $ref: "#/components/schemas/SessionKey"
           description: The key. `Set-Cookie` has the cookie.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Turn a link into a session
       x-right: read
       x-served-by: manager
@@ -1554,17 +1554,17 @@ paths:
       description: The default is the client itself. Another user needs the right to rotate that user.
       operationId: removeSessions
       parameters:
-      - description: ''
+      - description: ""
         in: query
         name: user
         required: false
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: End all links and sessions of a user
       x-right: read
       x-served-by: manager
@@ -1577,17 +1577,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SessionCreate'
+              $ref: "#/components/schemas/SessionCreate"
         required: true
       responses:
-        '201':
+        "201":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/IssuedSession'
+                $ref: "#/components/schemas/IssuedSession"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Store the session of a link
       x-right: cluster
       x-served-by: manager
@@ -1597,14 +1597,14 @@ paths:
       operationId: listSso
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoListing'
+                $ref: "#/components/schemas/SsoListing"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the providers and the rules of single sign-on
       x-right: users
       x-served-by: manager
@@ -1614,13 +1614,13 @@ paths:
       operationId: readSsoFaults
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema: true
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Test the providers from this manager
       x-right: cluster
       x-served-by: manager
@@ -1630,7 +1630,7 @@ paths:
       operationId: listSsoChoices
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
@@ -1639,7 +1639,7 @@ paths:
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the providers at which people log in
       x-right: read
       x-served-by: manager
@@ -1651,24 +1651,24 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SsoLoginRequest'
+              $ref: "#/components/schemas/SsoLoginRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoLogin'
+                $ref: "#/components/schemas/SsoLogin"
           description: Success.
-        '502':
-          $ref: '#/components/responses/Error'
+        "502":
+          $ref: "#/components/responses/Error"
           description: The provider is unavailable.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Exchange a code or the token of a job for a credential
       x-right: read
       x-served-by: manager
-  /swarm/sso/providers/{id}:
+  "/swarm/sso/providers/{id}":
     delete:
       description: Its logins end at once.
       operationId: removeSsoProvider
@@ -1679,10 +1679,10 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a provider with its rules
       x-right: cluster
       x-served-by: manager
@@ -1699,21 +1699,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SsoProviderRequest'
+              $ref: "#/components/schemas/SsoProviderRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoProviderStatus'
+                $ref: "#/components/schemas/SsoProviderStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Add a provider, or change its settings
       x-right: cluster
       x-served-by: manager
-  /swarm/sso/providers/{id}/resume:
+  "/swarm/sso/providers/{id}/resume":
     post:
       description: A restore and a forced cluster suspend them.
       operationId: resumeSsoProvider
@@ -1724,14 +1724,14 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Accept the logins of a provider again
       x-right: cluster
       x-served-by: manager
-  /swarm/sso/providers/{id}/rules:
+  "/swarm/sso/providers/{id}/rules":
     post:
       description: Serves `swarm sso allow`. An equal rule is renewed instead.
       operationId: createSsoRule
@@ -1751,21 +1751,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SsoRuleSpec'
+              $ref: "#/components/schemas/SsoRuleSpec"
         required: true
       responses:
-        '201':
+        "201":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoRuleCreated'
+                $ref: "#/components/schemas/SsoRuleCreated"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Add a rule to a provider
       x-right: users
       x-served-by: manager
-  /swarm/sso/rules/{id}:
+  "/swarm/sso/rules/{id}":
     delete:
       description: Its logins end at once.
       operationId: removeSsoRule
@@ -1776,10 +1776,10 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a rule
       x-right: users
       x-served-by: manager
@@ -1792,20 +1792,20 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/SsoTarget'
+              $ref: "#/components/schemas/SsoTarget"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoAuthorization'
+                $ref: "#/components/schemas/SsoAuthorization"
           description: Success.
-        '502':
-          $ref: '#/components/responses/Error'
+        "502":
+          $ref: "#/components/responses/Error"
           description: The provider is unavailable.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start the login of a person
       x-right: read
       x-served-by: manager
@@ -1820,14 +1820,14 @@ paths:
             schema: true
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/SsoLogin'
+                $ref: "#/components/schemas/SsoLogin"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Store a verified login
       x-right: cluster
       x-served-by: manager
@@ -1837,20 +1837,20 @@ paths:
       operationId: listStacks
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/StackStatus'
+                  $ref: "#/components/schemas/StackStatus"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the stacks that have a service or a policy
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}:
+  "/swarm/stacks/{id}":
     delete:
       description: Serves `swarm stack reset`. It fails while a deployer names the stack.
       operationId: resetStack
@@ -1861,10 +1861,10 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove the grants, the quota and the restriction of a stack
       x-right: cluster
       x-served-by: manager
@@ -1878,18 +1878,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StackStatus'
+                $ref: "#/components/schemas/StackStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Show the use, the grants and the quota of a stack
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/check:
+  "/swarm/stacks/{id}/check":
     post:
       description: Serves `swarm stack check`. It stores nothing.
       operationId: checkStack
@@ -1903,23 +1903,23 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/StackCheck'
+              $ref: "#/components/schemas/StackCheck"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/Violation'
+                  $ref: "#/components/schemas/Violation"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List what admission would refuse in the objects of a stack file
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/convert:
+  "/swarm/stacks/{id}/convert":
     post:
       description: The manager reads only the files and variables of the request, and stores nothing. A bind mount needs an absolute source. A secret or config of the stack whose file or variable is missing gets a warning and no data.
       operationId: convertStack
@@ -1933,23 +1933,23 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/ConvertRequest'
+              $ref: "#/components/schemas/ConvertRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ConvertResponse'
+                $ref: "#/components/schemas/ConvertResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Convert a stack file to the objects of a stack
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/deploy:
+  "/swarm/stacks/{id}/deploy":
     post:
-      description: ''
+      description: ""
       operationId: deployStack
       parameters:
       - in: path
@@ -1961,23 +1961,23 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/DeployRequest'
+              $ref: "#/components/schemas/DeployRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/DeployStarted'
+                $ref: "#/components/schemas/DeployStarted"
           description: The leader has stored the deployment with its first steps, and continues it.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Deploy a stack
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/deployment:
+  "/swarm/stacks/{id}/deployment":
     get:
-      description: ''
+      description: ""
       operationId: inspectDeployment
       parameters:
       - in: path
@@ -1992,20 +1992,20 @@ paths:
         schema:
           type: integer
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Deployment'
+                $ref: "#/components/schemas/Deployment"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Show the progress or the verdict of a deployment
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/diff:
+  "/swarm/stacks/{id}/diff":
     get:
-      description: ''
+      description: ""
       operationId: diffStackRevisions
       parameters:
       - in: path
@@ -2026,22 +2026,22 @@ paths:
         schema:
           type: integer
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/ObjectChange'
+                  $ref: "#/components/schemas/ObjectChange"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Compare two revisions of a stack
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/history:
+  "/swarm/stacks/{id}/history":
     get:
-      description: ''
+      description: ""
       operationId: listStackRevisions
       parameters:
       - in: path
@@ -2050,20 +2050,20 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/Revision'
+                  $ref: "#/components/schemas/Revision"
                 type: array
           description: The revisions, newest first.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the revisions of a stack
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/host-access:
+  "/swarm/stacks/{id}/host-access":
     get:
       description: Tells `swarm stack deploy` which keys of a Compose file it converts. The stack need not exist.
       operationId: inspectStackHostAccess
@@ -2074,18 +2074,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StackHostAccess'
+                $ref: "#/components/schemas/StackHostAccess"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the host options that the client may use in a stack
       x-right: read
       x-served-by: manager
-  /swarm/stacks/{id}/plan:
+  "/swarm/stacks/{id}/plan":
     post:
       description: Serves `swarm stack plan`. It stores nothing. It needs the right to deploy, because it tells whether the data of a secret differs. The client pins each image first, with `GET /distribution/{name}/json`.
       operationId: planStack
@@ -2099,23 +2099,23 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/DeployRequest'
+              $ref: "#/components/schemas/DeployRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StackPlan'
+                $ref: "#/components/schemas/StackPlan"
           description: The plan, also if the manager would refuse the deployment.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Show what a deployment would change
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/remove:
+  "/swarm/stacks/{id}/remove":
     post:
-      description: ''
+      description: ""
       operationId: removeStack
       parameters:
       - in: path
@@ -2124,22 +2124,22 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/ObjectChange'
+                  $ref: "#/components/schemas/ObjectChange"
                 type: array
           description: The removed objects. Grants and quota stay.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove the objects and the history of a stack in one write
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/rollback:
+  "/swarm/stacks/{id}/rollback":
     post:
-      description: ''
+      description: ""
       operationId: rollBackStack
       parameters:
       - in: path
@@ -2166,22 +2166,22 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 anyOf:
-                - $ref: '#/components/schemas/DeployStarted'
-                - $ref: '#/components/schemas/StackPlan'
+                - $ref: "#/components/schemas/DeployStarted"
+                - $ref: "#/components/schemas/StackPlan"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Return a stack to a revision
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/source:
+  "/swarm/stacks/{id}/source":
     get:
-      description: ''
+      description: ""
       operationId: readStackSource
       parameters:
       - in: path
@@ -2190,18 +2190,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StackSource'
+                $ref: "#/components/schemas/StackSource"
           description: The file before interpolation.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read the newest stack file that a deployment has sent
       x-right: deploy
       x-served-by: manager
-  /swarm/stacks/{id}/update:
+  "/swarm/stacks/{id}/update":
     post:
       description: Serves `swarm stack grant`, `revoke` and `quota`. The stack need not exist.
       operationId: updateStack
@@ -2215,21 +2215,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/StackPolicyUpdate'
+              $ref: "#/components/schemas/StackPolicyUpdate"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/UpdateResponse'
+                $ref: "#/components/schemas/UpdateResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Change the grants or the quota of a stack
       x-right: cluster
       x-served-by: manager
-  /swarm/summaries/{id}:
+  "/swarm/summaries/{id}":
     get:
       description: The schema `Summaries` lists the summaries with their filters, sort keys and fields. They may change with the UI in any release. A summary shows and counts only the stacks of the client.
       operationId: readSummary
@@ -2257,20 +2257,20 @@ paths:
         required: false
         schema:
           type: string
-      - description: '`KEY`, or `-KEY` for the descending order.'
+      - description: "`KEY`, or `-KEY` for the descending order."
         in: query
         name: sort
         required: false
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema: true
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read a counted, sorted and paged summary for the web UI
       x-right: read
       x-served-by: manager
@@ -2280,16 +2280,16 @@ paths:
       operationId: listUsers
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/User'
+                  $ref: "#/components/schemas/User"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List users
       x-right: users
       x-served-by: manager
@@ -2308,21 +2308,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/UserCreate'
+              $ref: "#/components/schemas/UserCreate"
         required: true
       responses:
-        '201':
+        "201":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/IssuedCredential'
+                $ref: "#/components/schemas/IssuedCredential"
           description: The credential. No later response shows it.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Create a user with its first credential
       x-right: users
       x-served-by: manager
-  /swarm/users/{id}:
+  "/swarm/users/{id}":
     delete:
       description: Ends its open streams, and the credentials that it has issued. Its stacks stay restricted.
       operationId: removeUser
@@ -2333,10 +2333,10 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a user
       x-right: users
       x-served-by: manager
@@ -2350,18 +2350,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/User'
+                $ref: "#/components/schemas/User"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Inspect a user
       x-right: users
       x-served-by: manager
-  /swarm/users/{id}/resume:
+  "/swarm/users/{id}/resume":
     post:
       description: A restore and a forced cluster suspend them.
       operationId: resumeUser
@@ -2372,14 +2372,14 @@ paths:
         schema:
           type: string
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Accept the credentials of a user again
       x-right: cluster
       x-served-by: manager
-  /swarm/users/{id}/rotate:
+  "/swarm/users/{id}/rotate":
     post:
       description: Without `Keep`, it revokes the earlier credentials and ends their streams.
       operationId: rotateUser
@@ -2393,21 +2393,21 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/CredentialRequest'
+              $ref: "#/components/schemas/CredentialRequest"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/IssuedCredential'
+                $ref: "#/components/schemas/IssuedCredential"
           description: The credential. No later response shows it.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Issue a new credential
       x-right: users
       x-served-by: manager
-  /swarm/users/{id}/update:
+  "/swarm/users/{id}/update":
     post:
       description: A change ends its open streams. Its credentials stay within the rights of their issuers.
       operationId: updateUser
@@ -2433,17 +2433,17 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/Rights'
+              $ref: "#/components/schemas/Rights"
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/UpdateResponse'
+                $ref: "#/components/schemas/UpdateResponse"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Replace the rights of a user
       x-right: users
       x-served-by: manager
@@ -2465,10 +2465,10 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Record the node of an imported volume
       x-right: cluster
       x-served-by: manager
@@ -2478,16 +2478,16 @@ paths:
       operationId: listVolumeMoves
       parameters: []
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/VolumeMoveStatus'
+                  $ref: "#/components/schemas/VolumeMoveStatus"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the running moves of volumes, and the last ended ones
       x-right: read
       x-served-by: manager
@@ -2503,14 +2503,14 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/NodeRestorePlan'
+                $ref: "#/components/schemas/NodeRestorePlan"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the restores that bring back all data of a lost node
       x-right: cluster
       x-served-by: manager
@@ -2532,16 +2532,16 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
                 items:
-                  $ref: '#/components/schemas/VolumeUse'
+                  $ref: "#/components/schemas/VolumeUse"
                 type: array
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List on which nodes the slots have their local volumes
       x-right: read
       x-served-by: manager
@@ -2563,18 +2563,18 @@ paths:
         schema:
           type: boolean
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/VolumeListing'
+                $ref: "#/components/schemas/VolumeListing"
           description: One item for each volume and node, and a warning for each node without a list.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: List the volumes of all nodes
       x-right: read
       x-served-by: manager
-  /swarm/volumes/{id}:
+  "/swarm/volumes/{id}":
     delete:
       description: Also removes the stopped containers of tasks that hold the volume.
       operationId: removeVolumeCopy
@@ -2597,14 +2597,14 @@ paths:
         schema:
           type: boolean
       responses:
-        '204':
+        "204":
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Remove a volume from one node and from the records
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/adopt:
+  "/swarm/volumes/{id}/adopt":
     post:
       description: Serves `swarm volume adopt`.
       operationId: adoptVolume
@@ -2639,18 +2639,18 @@ paths:
         schema:
           type: boolean
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/VolumeWarnings'
+                $ref: "#/components/schemas/VolumeWarnings"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Declare which node has the data of a volume
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/cancel-move:
+  "/swarm/volumes/{id}/cancel-move":
     post:
       description: Serves `swarm volume move --cancel`. A deployer may cancel only a restore.
       operationId: cancelVolumeMove
@@ -2661,18 +2661,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/VolumeMoveStatus'
+                $ref: "#/components/schemas/VolumeMoveStatus"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Cancel the move of a volume
       x-right: deploy
       x-served-by: manager
-  /swarm/volumes/{id}/export:
+  "/swarm/volumes/{id}/export":
     post:
       description: A failure breaks the response before the end of the archive. The header `Swarm-Volume-In-Use` says whether a container runs with the volume.
       operationId: exportVolume
@@ -2689,18 +2689,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/x-tar:
               schema:
                 type: string
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Read a volume as a tar archive
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/forget:
+  "/swarm/volumes/{id}/forget":
     post:
       description: Serves `swarm volume forget`.
       operationId: forgetVolume
@@ -2717,18 +2717,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/VolumeWarnings'
+                $ref: "#/components/schemas/VolumeWarnings"
           description: The slots of that copy start on an empty volume.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Give up the data of a volume on one node
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/import:
+  "/swarm/volumes/{id}/import":
     post:
       description: The volume gets all files or none. The cluster records its node.
       operationId: importVolume
@@ -2757,18 +2757,18 @@ paths:
               type: string
         required: true
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/ImportedVolume'
+                $ref: "#/components/schemas/ImportedVolume"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Fill a new or empty volume from a tar archive
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/move:
+  "/swarm/volumes/{id}/move":
     post:
       description: Serves `swarm volume move`.
       operationId: moveVolume
@@ -2791,18 +2791,18 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StartedVolumeMove'
+                $ref: "#/components/schemas/StartedVolumeMove"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start to move a volume and its tasks to another node
       x-right: cluster
       x-served-by: manager
-  /swarm/volumes/{id}/restore:
+  "/swarm/volumes/{id}/restore":
     post:
       description: Serves `swarm volume restore`.
       operationId: restoreVolume
@@ -2837,14 +2837,14 @@ paths:
         schema:
           type: string
       responses:
-        '200':
+        "200":
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/StartedVolumeMove'
+                $ref: "#/components/schemas/StartedVolumeMove"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Start to restore a volume from a backup
       x-right: deploy
       x-served-by: manager
@@ -2854,16 +2854,16 @@ paths:
       operationId: watchSummaries
       parameters: []
       responses:
-        '101':
+        "101":
           content:
             application/json:
               schema:
                 anyOf:
-                - $ref: '#/components/schemas/WatchRequest'
-                - $ref: '#/components/schemas/WatchMessage'
+                - $ref: "#/components/schemas/WatchRequest"
+                - $ref: "#/components/schemas/WatchMessage"
           description: Success.
         default:
-          $ref: '#/components/responses/Error'
+          $ref: "#/components/responses/Error"
       summary: Follow up to 12 summaries on a WebSocket
       x-right: read
       x-served-by: manager
@@ -2891,11 +2891,11 @@ components:
         Check:
           type: string
         EndedAt:
-          description: '`null` while the problem lasts.'
+          description: "`null` while the problem lasts."
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Key:
           description: The key of the problem in the doctor, the web UI and the metrics.
           type: string
@@ -2970,7 +2970,7 @@ components:
           format: int64
           type:
           - integer
-          - 'null'
+          - "null"
         Heartbeat:
           description: Whether the leader calls the URL regularly and sends it no alerts.
           type: boolean
@@ -2981,7 +2981,7 @@ components:
           type: array
           uniqueItems: true
         URL:
-          description: '`docs/guides/alerts.md` lists the forms.'
+          description: "`docs/guides/alerts.md` lists the forms."
           type: string
       type: object
     AlertStatus:
@@ -2990,16 +2990,16 @@ components:
         Alerts:
           description: The last hundred. Those that last come first, and then the newest.
           items:
-            $ref: '#/components/schemas/Alert'
+            $ref: "#/components/schemas/Alert"
           type: array
         Channels:
           items:
-            $ref: '#/components/schemas/ChannelStatus'
+            $ref: "#/components/schemas/ChannelStatus"
           type: array
         Silences:
           description: Omits those that have ended.
           items:
-            $ref: '#/components/schemas/Silence'
+            $ref: "#/components/schemas/Silence"
           type: array
       required:
       - Channels
@@ -3019,7 +3019,7 @@ components:
           description: What changed, or why the request was refused.
           type: string
         Group:
-          description: The clients with which the user shares its space in the log, such as `admins` or `users:shop`. Release 0.1 wrote none.
+          description: The clients with which the user shares its space in the log, such as `admins` or `users:shop`. Empty if it is unknown.
           type: string
         Object:
           description: The name of the object.
@@ -3058,7 +3058,7 @@ components:
         Decisions:
           description: Oldest first.
           items:
-            $ref: '#/components/schemas/ScalingDecision'
+            $ref: "#/components/schemas/ScalingDecision"
           type: array
         Max:
           minimum: 0
@@ -3068,7 +3068,7 @@ components:
         Metrics:
           description: Per replica, in cores, bytes, or requests per second.
           items:
-            $ref: '#/components/schemas/MetricFigures'
+            $ref: "#/components/schemas/MetricFigures"
           type: array
         Min:
           minimum: 0
@@ -3082,7 +3082,7 @@ components:
           - null
           type:
           - string
-          - 'null'
+          - "null"
         Paused:
           type: boolean
         Replicas:
@@ -3107,29 +3107,29 @@ components:
         Keep:
           type:
           - string
-          - 'null'
+          - "null"
         Key:
-          $ref: '#/components/schemas/BackupKey'
+          $ref: "#/components/schemas/BackupKey"
         MinAge:
           description: No snapshot expires before this age, in nanoseconds.
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Schedule:
           description: A cron expression.
           type:
           - string
-          - 'null'
+          - "null"
         TakeOver:
           description: Takes the target from another swarm, whose backups then stop.
           type: boolean
         Target:
-          $ref: '#/components/schemas/BackupTarget'
+          $ref: "#/components/schemas/BackupTarget"
         Timezone:
           type:
           - string
-          - 'null'
+          - "null"
       required:
       - Target
       - Key
@@ -3191,12 +3191,12 @@ components:
       properties:
         Settings:
           anyOf:
-          - $ref: '#/components/schemas/BackupSettingsStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/BackupSettingsStatus"
+          - type: "null"
           description: Null if backups were never enabled.
         Sources:
           items:
-            $ref: '#/components/schemas/BackupSourceStatus'
+            $ref: "#/components/schemas/BackupSourceStatus"
           type: array
       required:
       - Settings
@@ -3222,12 +3222,12 @@ components:
       properties:
         Rows:
           items:
-            $ref: '#/components/schemas/BackupSourceStatus'
+            $ref: "#/components/schemas/BackupSourceStatus"
           type: array
         Settings:
           anyOf:
-          - $ref: '#/components/schemas/BackupSettingsStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/BackupSettingsStatus"
+          - type: "null"
           description: Null if backups were never enabled.
         Total:
           description: The number of matching rows on all pages.
@@ -3244,7 +3244,7 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         ID:
           type: string
         IsVerification:
@@ -3252,14 +3252,14 @@ components:
         Omissions:
           description: After the end of a backup, what a restore would lack. Covers all services that the client sees, also those without data in this run.
           items:
-            $ref: '#/components/schemas/BackupOmission'
+            $ref: "#/components/schemas/BackupOmission"
           type: array
         StartedAt:
           format: date-time
           type: string
         Steps:
           items:
-            $ref: '#/components/schemas/BackupStepStatus'
+            $ref: "#/components/schemas/BackupStepStatus"
           type: array
         Warnings:
           description: After the end, the problems of the sources whose step has succeeded.
@@ -3287,7 +3287,7 @@ components:
           description: The host name or the id of the node that has the data, or had it last.
           type:
           - string
-          - 'null'
+          - "null"
         Stack:
           type: string
       type: object
@@ -3295,8 +3295,8 @@ components:
       properties:
         DeletedData:
           anyOf:
-          - $ref: '#/components/schemas/Finding'
-          - type: 'null'
+          - $ref: "#/components/schemas/Finding"
+          - type: "null"
           description: A warning if deleted backups still take space in the bucket, and a note if the leader cannot tell. Null otherwise, and for a client of named stacks.
         Keep:
           type: string
@@ -3309,7 +3309,7 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Owner:
           description: Null while backups are disabled, and in a rehearsal.
           enum:
@@ -3319,11 +3319,11 @@ components:
           - null
           type:
           - string
-          - 'null'
+          - "null"
         RestoredFrom:
           anyOf:
-          - $ref: '#/components/schemas/RestoredState'
-          - type: 'null'
+          - $ref: "#/components/schemas/RestoredState"
+          - type: "null"
           description: Null unless `swarm restore URL` has started the swarm.
         Schedule:
           type: string
@@ -3351,7 +3351,7 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         UsedBytes:
           description: Includes retired data, and what failed backups have left.
           minimum: 0
@@ -3404,7 +3404,7 @@ components:
           description: Null for data without a repository.
           type:
           - string
-          - 'null'
+          - "null"
         IsMissing:
           description: Whether the row is not covered, and so makes the backups incomplete.
           type: boolean
@@ -3416,7 +3416,7 @@ components:
           - bind
           type: string
         Name:
-          description: '`state`, `images`, the name of a volume or of an image, or the path of a bind.'
+          description: "`state`, `images`, the name of a volume or of an image, or the path of a bind."
           type: string
         Node:
           description: A host name. Empty for the state and the images.
@@ -3424,7 +3424,7 @@ components:
         NodeID:
           type:
           - string
-          - 'null'
+          - "null"
         Reason:
           description: Explains the condition. May be empty.
           type: string
@@ -3437,7 +3437,7 @@ components:
         Snapshots:
           description: Newest first. Only the newest, unless the request names the source.
           items:
-            $ref: '#/components/schemas/BackupSnapshotStatus'
+            $ref: "#/components/schemas/BackupSnapshotStatus"
           type: array
         Stack:
           type: string
@@ -3446,7 +3446,7 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
       required:
       - ID
       - Kind
@@ -3482,7 +3482,7 @@ components:
           - bind
           type: string
         Name:
-          description: '`state`, `images`, the name of a volume or of an image, or the path of a bind.'
+          description: "`state`, `images`, the name of a volume or of an image, or the path of a bind."
           type: string
         Node:
           description: A host name. Empty for the state and the images.
@@ -3490,7 +3490,7 @@ components:
         NodeID:
           type:
           - string
-          - 'null'
+          - "null"
         Stack:
           type: string
         State:
@@ -3535,7 +3535,7 @@ components:
         SessionToken:
           type: string
         URL:
-          description: '`s3://BUCKET[/PREFIX]` or `file:///DIRECTORY`.'
+          description: "`s3://BUCKET[/PREFIX]` or `file:///DIRECTORY`."
           type: string
       type: object
     BuildEvent:
@@ -3566,7 +3566,7 @@ components:
       - additionalProperties: false
         properties:
           Built:
-            $ref: '#/components/schemas/BuiltImage'
+            $ref: "#/components/schemas/BuiltImage"
         required:
         - Built
         type: object
@@ -3605,7 +3605,7 @@ components:
           type: object
         Logins:
           additionalProperties:
-            $ref: '#/components/schemas/BuildLogin'
+            $ref: "#/components/schemas/BuildLogin"
           description: By the domain in the name of an image.
           type: object
         Network:
@@ -3631,7 +3631,7 @@ components:
           description: The digest of the config, by which the nodes fetch the image from each other.
           type: string
         Platform:
-          $ref: '#/components/schemas/Platform'
+          $ref: "#/components/schemas/Platform"
       required:
       - Digest
       - Platform
@@ -3668,7 +3668,7 @@ components:
       description: A canary that waits for its promotion.
       properties:
         Canary:
-          $ref: '#/components/schemas/CanaryGroup'
+          $ref: "#/components/schemas/CanaryGroup"
         IsAutomatic:
           description: Whether the leader promotes the canary without a client.
           type: boolean
@@ -3680,16 +3680,16 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         SharePercent:
           description: The share of the proxy's requests that the canary tasks get. `null` without a route.
           maximum: 255
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Stable:
-          $ref: '#/components/schemas/CanaryGroup'
+          $ref: "#/components/schemas/CanaryGroup"
         Tasks:
           description: The canary tasks, including those that have ended.
           items:
@@ -3717,7 +3717,7 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
       required:
       - Total
       - Reserved
@@ -3761,11 +3761,11 @@ components:
     ChannelStatus:
       properties:
         Channel:
-          $ref: '#/components/schemas/AlertChannel'
+          $ref: "#/components/schemas/AlertChannel"
         Failure:
           anyOf:
-          - $ref: '#/components/schemas/ChannelFailure'
-          - type: 'null'
+          - $ref: "#/components/schemas/ChannelFailure"
+          - type: "null"
       required:
       - Channel
       - Failure
@@ -3784,7 +3784,7 @@ components:
     ClusterMap:
       properties:
         Letters:
-          description: 'One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change, `d` drained or paused, `o` settled.'
+          description: "One letter per matching node of all pages: `x` down, `f` a task failed, `c` tasks change, `d` drained or paused, `o` settled."
           type: string
         Names:
           description: The names of these nodes.
@@ -3793,14 +3793,14 @@ components:
           type: array
         Rows:
           items:
-            $ref: '#/components/schemas/MapNode'
+            $ref: "#/components/schemas/MapNode"
           type: array
         Total:
           description: The number of matching rows on all pages.
           minimum: 0
           type: integer
         Unplaced:
-          $ref: '#/components/schemas/MapTasks'
+          $ref: "#/components/schemas/MapTasks"
           description: The tasks without a node.
       required:
       - Total
@@ -3818,19 +3818,19 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Key:
-          $ref: '#/components/schemas/BackupKey'
+          $ref: "#/components/schemas/BackupKey"
         Rehearsal:
           description: Makes the cluster a rehearsal that runs only these stacks. The list may be empty.
           items:
             type: string
           type:
           - array
-          - 'null'
+          - "null"
           uniqueItems: true
         Target:
-          $ref: '#/components/schemas/BackupTarget'
+          $ref: "#/components/schemas/BackupTarget"
           description: It replaces the target that the backup has stored.
       required:
       - Target
@@ -3858,7 +3858,7 @@ components:
           type: string
         ImageLookups:
           additionalProperties:
-            $ref: '#/components/schemas/ImageLookup'
+            $ref: "#/components/schemas/ImageLookup"
           description: By the image in the file. A tag without an entry was not looked up.
           type: object
         Name:
@@ -3869,12 +3869,12 @@ components:
           type: boolean
         PullPolicies:
           additionalProperties:
-            $ref: '#/components/schemas/PullPolicy'
+            $ref: "#/components/schemas/PullPolicy"
           description: By the name of a service.
           type: object
         RelativeBinds:
           additionalProperties:
-            $ref: '#/components/schemas/RelativeBind'
+            $ref: "#/components/schemas/RelativeBind"
           description: By the source in the specs.
           type: object
         VolumeKeys:
@@ -3922,18 +3922,18 @@ components:
       properties:
         Diagnostics:
           items:
-            $ref: '#/components/schemas/Diagnostic'
+            $ref: "#/components/schemas/Diagnostic"
           type: array
         Source:
           anyOf:
-          - $ref: '#/components/schemas/StackSource'
-          - type: 'null'
+          - $ref: "#/components/schemas/StackSource"
+          - type: "null"
           description: The `DeployRequest::source`. `null` if the text holds the value of a secret.
         Stack:
           anyOf:
-          - $ref: '#/components/schemas/StackSpec'
-          - type: 'null'
-          description: '`null` if a diagnostic is an error.'
+          - $ref: "#/components/schemas/StackSpec"
+          - type: "null"
+          description: "`null` if a diagnostic is an error."
       required:
       - Stack
       - Source
@@ -3956,7 +3956,7 @@ components:
           - token
           type: string
         Origin:
-          $ref: '#/components/schemas/CredentialOrigin'
+          $ref: "#/components/schemas/CredentialOrigin"
         Suspended:
           description: Set by a restore or a forced cluster, whose state may lack a revocation.
           type: boolean
@@ -3970,12 +3970,12 @@ components:
       description: The other users who may have a copy of a credential.
       properties:
         Complete:
-          description: False if the chain starts at a credential of release 0.1, which recorded no issuer.
+          description: False if the chain starts at a credential whose issuer is unknown.
           type: boolean
         Issuers:
           description: The issuer, and the issuers of its credential. The credential has only the rights that all of them have now.
           items:
-            $ref: '#/components/schemas/Issuer'
+            $ref: "#/components/schemas/Issuer"
           type: array
       required:
       - Issuers
@@ -4018,17 +4018,17 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         NanoCPUs:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Pids:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
       required:
       - NanoCPUs
       - MemoryBytes
@@ -4044,7 +4044,7 @@ components:
           - service_completed_successfully
           type: string
         Optional:
-          description: 'Whether the deployment continues after a failure of that service, as with `required: false`.'
+          description: "Whether the deployment continues after a failure of that service, as with `required: false`."
           type: boolean
         Service:
           description: The full name of a service of the same stack.
@@ -4061,7 +4061,7 @@ components:
           description: The `StackPlan::base`(super::StackPlan::base) of a plan. The manager refuses the deployment if the stack has changed since.
           type:
           - string
-          - 'null'
+          - "null"
         Prune:
           description: Whether the services that `stack` lacks are removed.
           type: boolean
@@ -4077,11 +4077,11 @@ components:
           type: string
         Source:
           anyOf:
-          - $ref: '#/components/schemas/StackSource'
-          - type: 'null'
+          - $ref: "#/components/schemas/StackSource"
+          - type: "null"
           description: The stack file for the editor of the web UI.
         Stack:
-          $ref: '#/components/schemas/StackSpec'
+          $ref: "#/components/schemas/StackSpec"
         TimeoutSeconds:
           description: The deployment fails after this many seconds without progress. Zero selects the default.
           minimum: 0
@@ -4092,7 +4092,7 @@ components:
       properties:
         Changes:
           items:
-            $ref: '#/components/schemas/ObjectChange'
+            $ref: "#/components/schemas/ObjectChange"
           type: array
         Number:
           description: The `Deployment::number`.
@@ -4130,7 +4130,7 @@ components:
           type: integer
         Services:
           items:
-            $ref: '#/components/schemas/ServiceProgress'
+            $ref: "#/components/schemas/ServiceProgress"
           type: array
       required:
       - Number
@@ -4192,7 +4192,7 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Message:
           type: string
       required:
@@ -4308,7 +4308,7 @@ components:
             type: string
           type: array
         Variables:
-          $ref: '#/components/schemas/DnsVariables'
+          $ref: "#/components/schemas/DnsVariables"
       type: object
     DnsZoneStatus:
       properties:
@@ -4322,7 +4322,7 @@ components:
         Problems:
           description: The problems of the certificates of `Domains`, and the records that the leader could not remove.
           items:
-            $ref: '#/components/schemas/Finding'
+            $ref: "#/components/schemas/Finding"
           type: array
         Provider:
           enum:
@@ -4447,7 +4447,7 @@ components:
           type: string
         Rows:
           items:
-            $ref: '#/components/schemas/DrainMove'
+            $ref: "#/components/schemas/DrainMove"
           type: array
         StayingTasks:
           description: The tasks of all pages that keep their containers through a reboot.
@@ -4464,7 +4464,7 @@ components:
         Warnings:
           description: Covers the tasks of all pages.
           items:
-            $ref: '#/components/schemas/DrainWarning'
+            $ref: "#/components/schemas/DrainWarning"
           type: array
       required:
       - Total
@@ -4478,7 +4478,7 @@ components:
       description: Something that a drain leaves on its node or deletes.
       properties:
         Kind:
-          $ref: '#/components/schemas/DrainWarningKind'
+          $ref: "#/components/schemas/DrainWarningKind"
         Name:
           description: The name of a volume, or the path of a bind. Empty for the other kinds.
           type: string
@@ -4512,7 +4512,7 @@ components:
           description: For example "replicas 2 → 3". May be empty.
           type: string
         Object:
-          $ref: '#/components/schemas/Reference'
+          $ref: "#/components/schemas/Reference"
         Time:
           format: date-time
           type: string
@@ -4525,15 +4525,15 @@ components:
     FieldChange:
       properties:
         New:
-          description: '`null` if the field is removed.'
+          description: "`null` if the field is removed."
           type:
           - string
-          - 'null'
+          - "null"
         Old:
           description: A string as it is, or any other value as JSON. `null` if the field is added.
           type:
           - string
-          - 'null'
+          - "null"
         Path:
           description: The keys that lead to the field, joined by dots.
           type: string
@@ -4564,10 +4564,10 @@ components:
           description: What the check observed.
           type: string
         NodeID:
-          description: '`null` for the whole cluster, and for a host outside a swarm.'
+          description: "`null` for the whole cluster, and for a host outside a swarm."
           type:
           - string
-          - 'null'
+          - "null"
         Severity:
           description: With `warning` the cluster works, but a failure is near or a feature is unavailable.
           enum:
@@ -4579,7 +4579,7 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
       required:
       - Severity
       - NodeID
@@ -4646,13 +4646,13 @@ components:
       properties:
         Nodes:
           anyOf:
-          - $ref: '#/components/schemas/NodeImage'
-          - type: 'null'
+          - $ref: "#/components/schemas/NodeImage"
+          - type: "null"
           description: The response of `/distribution?nodes-only=1`.
         Registry:
           anyOf:
-          - $ref: '#/components/schemas/RegistryImage'
-          - type: 'null'
+          - $ref: "#/components/schemas/RegistryImage"
+          - type: "null"
           description: The response of `/distribution`. Null after a failure.
       required:
       - Registry
@@ -4692,10 +4692,10 @@ components:
           description: PEM. Empty for a token.
           type: string
         Token:
-          description: 'The value for `Authorization: Bearer`. Empty for a certificate.'
+          description: "The value for `Authorization: Bearer`. Empty for a certificate."
           type: string
         User:
-          $ref: '#/components/schemas/User'
+          $ref: "#/components/schemas/User"
         Warnings:
           items:
             type: string
@@ -4765,8 +4765,8 @@ components:
         Node:
           type: string
         Stream:
-          $ref: '#/components/schemas/LineStream'
-          description: '`system` is a notice of the manager, for example about a node that does not respond.'
+          $ref: "#/components/schemas/LineStream"
+          description: "`system` is a notice of the manager, for example about a node that does not respond."
         Task:
           type: string
         TaskID:
@@ -4854,14 +4854,14 @@ components:
           type: string
         CPU:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         ID:
           type: string
         Memory:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         More:
           description: The number of further tasks.
           minimum: 0
@@ -4869,13 +4869,13 @@ components:
         Name:
           type: string
         Role:
-          $ref: '#/components/schemas/NodeRole'
+          $ref: "#/components/schemas/NodeRole"
         Running:
           minimum: 0
           type: integer
         State:
-          $ref: '#/components/schemas/NodeCondition'
-          description: '`unreachable` is a ready node whose manager does not respond.'
+          $ref: "#/components/schemas/NodeCondition"
+          description: "`unreachable` is a ready node whose manager does not respond."
         Tasks:
           additionalProperties:
             maxItems: 4
@@ -4883,7 +4883,7 @@ components:
             prefixItems:
             - type: string
             - type: string
-            - $ref: '#/components/schemas/Phase'
+            - $ref: "#/components/schemas/Phase"
             - type: boolean
             type: array
           description: The name, the service, the phase, and whether the task is outdated.
@@ -4914,7 +4914,7 @@ components:
             prefixItems:
             - type: string
             - type: string
-            - $ref: '#/components/schemas/Phase'
+            - $ref: "#/components/schemas/Phase"
             - type: boolean
             type: array
           description: The name, the service, the phase, and whether the task is outdated.
@@ -4939,7 +4939,7 @@ components:
           format: double
           type:
           - number
-          - 'null'
+          - "null"
       required:
       - Metric
       - Usage
@@ -4973,7 +4973,7 @@ components:
       properties:
         Entries:
           additionalProperties:
-            $ref: '#/components/schemas/DiagnosedEntries'
+            $ref: "#/components/schemas/DiagnosedEntries"
           description: The entries by kind, such as `routes`.
           type: object
         Error:
@@ -4982,7 +4982,7 @@ components:
         ID:
           type:
           - string
-          - 'null'
+          - "null"
         Name:
           type: string
       required:
@@ -5025,20 +5025,20 @@ components:
           type: string
         CPU:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         CreatedAt:
           format: date-time
           type: string
         Devices:
-          description: '`Task` is empty for a free device.'
+          description: "`Task` is empty for a free device."
           items:
-            $ref: '#/components/schemas/DeviceStatus'
+            $ref: "#/components/schemas/DeviceStatus"
           type: array
         Disk:
           anyOf:
-          - $ref: '#/components/schemas/Disk'
-          - type: 'null'
+          - $ref: "#/components/schemas/Disk"
+          - type: "null"
           description: The file system of the engine.
         EngineVersion:
           type: string
@@ -5050,20 +5050,20 @@ components:
           type: object
         Memory:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         Name:
           type: string
         Platform:
           type: string
         Role:
-          $ref: '#/components/schemas/NodeRole'
+          $ref: "#/components/schemas/NodeRole"
         Running:
           minimum: 0
           type: integer
         State:
-          $ref: '#/components/schemas/NodeCondition'
-          description: '`unreachable` is a ready node whose manager does not respond.'
+          $ref: "#/components/schemas/NodeCondition"
+          description: "`unreachable` is a ready node whose manager does not respond."
       required:
       - ID
       - Name
@@ -5090,19 +5090,19 @@ components:
         Findings:
           description: Only for `swarm doctor`.
           items:
-            $ref: '#/components/schemas/Finding'
+            $ref: "#/components/schemas/Finding"
           type: array
         Hostname:
           type: string
         Networks:
           description: The networks that the node needs.
           items:
-            $ref: '#/components/schemas/NetworkDiagnosis'
+            $ref: "#/components/schemas/NetworkDiagnosis"
           type: array
         NodeID:
           type:
           - string
-          - 'null'
+          - "null"
         PortHandovers:
           additionalProperties:
             enum:
@@ -5135,7 +5135,7 @@ components:
           description: Null for a build under the name of a registry, which no digest can pin.
           type:
           - string
-          - 'null'
+          - "null"
         ExposedPorts:
           description: The lowest TCP ports of its `EXPOSE`.
           items:
@@ -5151,9 +5151,9 @@ components:
           description: Why it is unknown whether the image was built or pulled. It then replaces no deployed image.
           type:
           - string
-          - 'null'
+          - "null"
         Platform:
-          $ref: '#/components/schemas/Platform'
+          $ref: "#/components/schemas/Platform"
         TaggedAt:
           description: The time of the build, or the later time of its tag.
           format: date-time
@@ -5181,12 +5181,12 @@ components:
         Restores:
           description: The restores to start. No two of them have a volume in common.
           items:
-            $ref: '#/components/schemas/PlannedRestore'
+            $ref: "#/components/schemas/PlannedRestore"
           type: array
         Running:
           description: The restores that an earlier request has started, and that have not ended.
           items:
-            $ref: '#/components/schemas/StartedVolumeMove'
+            $ref: "#/components/schemas/StartedVolumeMove"
           type: array
       required:
       - Restores
@@ -5213,24 +5213,24 @@ components:
           type: string
         CPU:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         ID:
           type: string
         Memory:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         Name:
           type: string
         Role:
-          $ref: '#/components/schemas/NodeRole'
+          $ref: "#/components/schemas/NodeRole"
         Running:
           minimum: 0
           type: integer
         State:
-          $ref: '#/components/schemas/NodeCondition'
-          description: '`unreachable` is a ready node whose manager does not respond.'
+          $ref: "#/components/schemas/NodeCondition"
+          description: "`unreachable` is a ready node whose manager does not respond."
       required:
       - ID
       - Name
@@ -5254,9 +5254,9 @@ components:
           description: Says what happens to the tasks and why, such as "replaces 3 tasks, because the image changes". May be empty.
           type: string
         Fields:
-          description: '`Old` is null for an added field, and `New` for a removed one.'
+          description: "`Old` is null for an added field, and `New` for a removed one."
           items:
-            $ref: '#/components/schemas/FieldChange'
+            $ref: "#/components/schemas/FieldChange"
           type: array
         ID:
           description: Empty for an object that does not exist yet.
@@ -5315,8 +5315,8 @@ components:
           type: object
         Versions:
           anyOf:
-          - $ref: '#/components/schemas/PayloadUsage'
-          - type: 'null'
+          - $ref: "#/components/schemas/PayloadUsage"
+          - type: "null"
       required:
       - ID
       - Name
@@ -5328,29 +5328,29 @@ components:
       properties:
         CPU:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         Managers:
           anyOf:
-          - $ref: '#/components/schemas/ManagerCounts'
-          - type: 'null'
-          description: '`null` for a client that sees only some stacks, like `CPU` and `Memory`.'
+          - $ref: "#/components/schemas/ManagerCounts"
+          - type: "null"
+          description: "`null` for a client that sees only some stacks, like `CPU` and `Memory`."
         Memory:
           anyOf:
-          - $ref: '#/components/schemas/Capacity'
-          - type: 'null'
+          - $ref: "#/components/schemas/Capacity"
+          - type: "null"
         Nodes:
-          $ref: '#/components/schemas/NodeCounts'
+          $ref: "#/components/schemas/NodeCounts"
         Services:
-          $ref: '#/components/schemas/ServiceCounts'
+          $ref: "#/components/schemas/ServiceCounts"
         Tasks:
-          $ref: '#/components/schemas/TaskCounts'
+          $ref: "#/components/schemas/TaskCounts"
         Updates:
           description: The first ten services whose update or rollback is running.
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/ServiceRow'
+                $ref: "#/components/schemas/ServiceRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -5446,13 +5446,13 @@ components:
           description: What a failed health check printed. It is as private as a log, so it must not leave the cluster with the cause.
           type: string
         Key:
-          description: 'Stays the same while the texts and the severity change: the check, and the id of the object.'
+          description: "Stays the same while the texts and the severity change: the check, and the id of the object."
           type: string
         Object:
           anyOf:
-          - $ref: '#/components/schemas/Reference'
-          - type: 'null'
-          description: '`null` for the whole cluster.'
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
+          description: "`null` for the whole cluster."
         Severity:
           enum:
           - ok
@@ -5470,7 +5470,7 @@ components:
           description: The task whose log explains the problem.
           type:
           - string
-          - 'null'
+          - "null"
         Title:
           description: For example "shop_web runs 1 of 3 tasks".
           type: string
@@ -5493,7 +5493,7 @@ components:
           description: Null for an empty folder.
           type:
           - string
-          - 'null'
+          - "null"
         Gid:
           minimum: 0
           type: integer
@@ -5572,12 +5572,12 @@ components:
       properties:
         Moves:
           items:
-            $ref: '#/components/schemas/TaskMove'
+            $ref: "#/components/schemas/TaskMove"
           type: array
         Skipped:
           description: Only a plan lists them.
           items:
-            $ref: '#/components/schemas/SkippedService'
+            $ref: "#/components/schemas/SkippedService"
           type: array
         Truncated:
           description: Whether the plan reached its limit, so that another rebalance may move more.
@@ -5593,7 +5593,7 @@ components:
           description: The name, for a kind without ids.
           type: string
         Kind:
-          $ref: '#/components/schemas/Kind'
+          $ref: "#/components/schemas/Kind"
         Name:
           type: string
       required:
@@ -5607,7 +5607,7 @@ components:
           type: string
         Platforms:
           items:
-            $ref: '#/components/schemas/Platform'
+            $ref: "#/components/schemas/Platform"
           type: array
       required:
       - Digest
@@ -5655,13 +5655,13 @@ components:
         Files:
           description: Empty for a missing or empty folder.
           items:
-            $ref: '#/components/schemas/ProjectFile'
+            $ref: "#/components/schemas/ProjectFile"
           type: array
         Obstacle:
           description: Why the client could not send the files.
           type:
           - string
-          - 'null'
+          - "null"
         Path:
           description: Leads from the project's folder to the source, such as `./data`.
           type: string
@@ -5774,7 +5774,7 @@ components:
           type: object
         Zones:
           additionalProperties:
-            $ref: '#/components/schemas/DnsZoneSpec'
+            $ref: "#/components/schemas/DnsZoneSpec"
           type: object
       type: object
     RouteImportPlan:
@@ -5802,14 +5802,14 @@ components:
         DNSZones:
           description: The zones for the challenge DNS-01. Only an admin of the cluster sees them.
           items:
-            $ref: '#/components/schemas/DnsZoneStatus'
+            $ref: "#/components/schemas/DnsZoneStatus"
           type: array
         Enabled:
           description: While the proxy is off, there are no routes.
           type: boolean
         Routes:
           items:
-            $ref: '#/components/schemas/RouteStatus'
+            $ref: "#/components/schemas/RouteStatus"
           type: array
       required:
       - Enabled
@@ -5823,13 +5823,13 @@ components:
           type: string
         DNSZones:
           items:
-            $ref: '#/components/schemas/DnsZoneStatus'
+            $ref: "#/components/schemas/DnsZoneStatus"
           type: array
         Enabled:
           type: boolean
         Rows:
           items:
-            $ref: '#/components/schemas/RouteRow'
+            $ref: "#/components/schemas/RouteRow"
           type: array
         Total:
           description: The number of matching rows on all pages.
@@ -5848,7 +5848,7 @@ components:
         Certificates:
           description: Empty for a route without TLS.
           items:
-            $ref: '#/components/schemas/CertificateStatus'
+            $ref: "#/components/schemas/CertificateStatus"
           type: array
         DesiredTasks:
           minimum: 0
@@ -5864,7 +5864,7 @@ components:
           type: string
         Problems:
           items:
-            $ref: '#/components/schemas/Finding'
+            $ref: "#/components/schemas/Finding"
           type: array
         Service:
           description: The name of the service that has the labels.
@@ -5887,7 +5887,7 @@ components:
         Certificates:
           description: Empty for a route without TLS.
           items:
-            $ref: '#/components/schemas/CertificateStatus'
+            $ref: "#/components/schemas/CertificateStatus"
           type: array
         DesiredTasks:
           minimum: 0
@@ -5903,7 +5903,7 @@ components:
           type: string
         Problems:
           items:
-            $ref: '#/components/schemas/Finding'
+            $ref: "#/components/schemas/Finding"
           type: array
         Service:
           description: The name of the service that has the labels.
@@ -5924,7 +5924,7 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Message:
           description: Says why the run has not succeeded. It contains no text from a node.
           type: string
@@ -5933,13 +5933,13 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         ScheduledAt:
           description: The occurrence, or the first skipped one. `null` if a client has started the run.
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Skipped:
           description: The number of skipped occurrences.
           minimum: 0
@@ -5959,7 +5959,7 @@ components:
         Tasks:
           description: Oldest first. Each attempt is a task.
           items:
-            $ref: '#/components/schemas/RunTask'
+            $ref: "#/components/schemas/RunTask"
           type: array
       required:
       - Number
@@ -5976,17 +5976,17 @@ components:
         Error:
           type: string
         ExitCode:
-          description: '`null` unless the container has run and ended.'
+          description: "`null` unless the container has run and ended."
           format: int64
           type:
           - integer
-          - 'null'
+          - "null"
         ID:
           type: string
         NodeID:
           type:
           - string
-          - 'null'
+          - "null"
         State:
           enum:
           - new
@@ -6018,9 +6018,9 @@ components:
           type: string
         Figures:
           anyOf:
-          - $ref: '#/components/schemas/MetricFigures'
-          - type: 'null'
-          description: '`null` if the count was outside of its bounds.'
+          - $ref: "#/components/schemas/MetricFigures"
+          - type: "null"
+          description: "`null` if the count was outside of its bounds."
         From:
           minimum: 0
           type: integer
@@ -6044,16 +6044,16 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         NextRunAt:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         Runs:
           description: Newest first.
           items:
-            $ref: '#/components/schemas/RunStatus'
+            $ref: "#/components/schemas/RunStatus"
           type: array
         Schedule:
           description: Empty after the removal of the label.
@@ -6087,15 +6087,15 @@ components:
       properties:
         Canary:
           anyOf:
-          - $ref: '#/components/schemas/CanaryStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/CanaryStatus"
+          - type: "null"
         Command:
           items:
             type: string
           type: array
         Configs:
           items:
-            $ref: '#/components/schemas/Reference'
+            $ref: "#/components/schemas/Reference"
           type: array
         Constraints:
           items:
@@ -6110,7 +6110,7 @@ components:
           - null
           type:
           - string
-          - 'null'
+          - "null"
         Desired:
           minimum: 0
           type: integer
@@ -6122,7 +6122,7 @@ components:
         HasPreviousSpec:
           type: boolean
         Health:
-          $ref: '#/components/schemas/Health'
+          $ref: "#/components/schemas/Health"
         HostOptions:
           description: For example `privileged=true`.
           items:
@@ -6138,7 +6138,7 @@ components:
             type: string
           type: object
         Limits:
-          $ref: '#/components/schemas/Usage'
+          $ref: "#/components/schemas/Usage"
           description: Per task. Zero stands for none.
         Mode:
           enum:
@@ -6149,13 +6149,13 @@ components:
           type: string
         Mounts:
           items:
-            $ref: '#/components/schemas/MountRow'
+            $ref: "#/components/schemas/MountRow"
           type: array
         Name:
           type: string
         Networks:
           items:
-            $ref: '#/components/schemas/Reference'
+            $ref: "#/components/schemas/Reference"
           type: array
         Ports:
           description: As in `service ls`.
@@ -6164,35 +6164,35 @@ components:
           type: array
         Primary:
           anyOf:
-          - $ref: '#/components/schemas/Reference'
-          - type: 'null'
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
         Reservations:
-          $ref: '#/components/schemas/Usage'
+          $ref: "#/components/schemas/Usage"
         Running:
           description: A job counts its completed and its total tasks.
           minimum: 0
           type: integer
         Schedule:
           anyOf:
-          - $ref: '#/components/schemas/ScheduleStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/ScheduleStatus"
+          - type: "null"
           description: Each run has at most five tasks.
         Secrets:
           items:
-            $ref: '#/components/schemas/Reference'
+            $ref: "#/components/schemas/Reference"
           type: array
         Sidecars:
           items:
-            $ref: '#/components/schemas/Reference'
+            $ref: "#/components/schemas/Reference"
           type: array
         Stack:
           description: Empty outside of a stack.
           type: string
         Update:
           anyOf:
-          - $ref: '#/components/schemas/UpdateProgress'
-          - type: 'null'
-          description: '`Done` counts the running tasks with the current spec.'
+          - $ref: "#/components/schemas/UpdateProgress"
+          - type: "null"
+          description: "`Done` counts the running tasks with the current spec."
         UpdatedAt:
           format: date-time
           type: string
@@ -6200,13 +6200,13 @@ components:
           type: string
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
         Volumes:
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/VolumeUse'
+                $ref: "#/components/schemas/VolumeUse"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -6254,23 +6254,23 @@ components:
         DeadSlots:
           description: For a sidecar, this includes the slots of its primary.
           items:
-            $ref: '#/components/schemas/DeadSlot'
+            $ref: "#/components/schemas/DeadSlot"
           type: array
         Dependencies:
           description: The direct and indirect dependencies without a working task.
           items:
-            $ref: '#/components/schemas/UnmetDependency'
+            $ref: "#/components/schemas/UnmetDependency"
           type: array
         HeldStop:
           description: Why a member does not stop yet.
           type:
           - string
-          - 'null'
+          - "null"
         MayExit:
           description: Whether a task of the current spec may exit with 0.
           type:
           - boolean
-          - 'null'
+          - "null"
         RejectedPayloads:
           description: The ids of the secrets and configs whose current version a rollback has rejected.
           items:
@@ -6295,11 +6295,11 @@ components:
           description: The task whose log explains the failure.
           type:
           - string
-          - 'null'
+          - "null"
         ID:
           type:
           - string
-          - 'null'
+          - "null"
         Message:
           description: Says what the service waits for, or why it failed.
           type: string
@@ -6340,12 +6340,12 @@ components:
           - null
           type:
           - string
-          - 'null'
+          - "null"
         Desired:
           minimum: 0
           type: integer
         Health:
-          $ref: '#/components/schemas/Health'
+          $ref: "#/components/schemas/Health"
         ID:
           type: string
         Image:
@@ -6369,16 +6369,16 @@ components:
           type: string
         Update:
           anyOf:
-          - $ref: '#/components/schemas/UpdateProgress'
-          - type: 'null'
-          description: '`Done` counts the running tasks with the current spec.'
+          - $ref: "#/components/schemas/UpdateProgress"
+          - type: "null"
+          description: "`Done` counts the running tasks with the current spec."
         UpdatedAt:
           format: date-time
           type: string
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - ID
       - Name
@@ -6419,10 +6419,10 @@ components:
         Managers:
           description: Empty for a client that sees only some stacks.
           items:
-            $ref: '#/components/schemas/ManagerLink'
+            $ref: "#/components/schemas/ManagerLink"
           type: array
         Rights:
-          $ref: '#/components/schemas/Rights'
+          $ref: "#/components/schemas/Rights"
         User:
           type: string
       required:
@@ -6494,7 +6494,7 @@ components:
         History:
           description: The earlier tasks, newest first. Empty unless the parameter `expand` is the name of this row.
           items:
-            $ref: '#/components/schemas/TaskRow'
+            $ref: "#/components/schemas/TaskRow"
           type: array
         ID:
           type: string
@@ -6504,14 +6504,14 @@ components:
           description: Whether the name of a service with `swarm.primary` leads to this task.
           type: boolean
         Name:
-          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          description: "`web.3`, or `web.HOSTNAME` in a global service."
           type: string
         Node:
           anyOf:
-          - $ref: '#/components/schemas/Reference'
-          - type: 'null'
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
         Phase:
-          $ref: '#/components/schemas/Phase'
+          $ref: "#/components/schemas/Phase"
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
@@ -6530,8 +6530,8 @@ components:
           type: string
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - ID
       - Name
@@ -6601,12 +6601,12 @@ components:
           type: string
         Providers:
           items:
-            $ref: '#/components/schemas/SsoProviderStatus'
+            $ref: "#/components/schemas/SsoProviderStatus"
           type: array
         Rules:
           description: The rules whose rights those of the client include.
           items:
-            $ref: '#/components/schemas/SsoRuleStatus'
+            $ref: "#/components/schemas/SsoRuleStatus"
           type: array
         URLs:
           description: The addresses for a login, the preferred one first. Each is a valid audience.
@@ -6640,7 +6640,7 @@ components:
           description: The code for `POST /swarm/session`. Empty with a certificate.
           type: string
         Rights:
-          $ref: '#/components/schemas/Rights'
+          $ref: "#/components/schemas/Rights"
         User:
           type: string
         Warnings:
@@ -6669,7 +6669,7 @@ components:
           description: Considers only the rules that reach this stack. Empty for all rules.
           type: string
         Target:
-          $ref: '#/components/schemas/SsoTarget'
+          $ref: "#/components/schemas/SsoTarget"
         Token:
           description: The ID token of a job.
           type: string
@@ -6683,7 +6683,7 @@ components:
           description: Empty keeps the secret of the same client. A public client has none.
           type: string
         Spec:
-          $ref: '#/components/schemas/SsoProviderSpec'
+          $ref: "#/components/schemas/SsoProviderSpec"
       type: object
     SsoProviderSpec:
       description: The settings of a provider of OpenID Connect, without its secret.
@@ -6724,7 +6724,7 @@ components:
             type: string
           type: array
         Spec:
-          $ref: '#/components/schemas/SsoProviderSpec'
+          $ref: "#/components/schemas/SsoProviderSpec"
         Suspended:
           description: Set by a restore or a forced cluster, whose state may lack the removal of a rule.
           type: boolean
@@ -6742,14 +6742,14 @@ components:
           format: date-time
           type:
           - string
-          - 'null'
+          - "null"
         ID:
           type: string
         Origin:
-          $ref: '#/components/schemas/CredentialOrigin'
+          $ref: "#/components/schemas/CredentialOrigin"
           description: The author and its issuers. They become the issuers of each credential from this rule.
         Spec:
-          $ref: '#/components/schemas/SsoRuleSpec'
+          $ref: "#/components/schemas/SsoRuleSpec"
       required:
       - ID
       - Spec
@@ -6773,11 +6773,11 @@ components:
       properties:
         Conditions:
           items:
-            $ref: '#/components/schemas/ClaimCondition'
+            $ref: "#/components/schemas/ClaimCondition"
           type: array
           uniqueItems: true
         Rights:
-          $ref: '#/components/schemas/Rights'
+          $ref: "#/components/schemas/Rights"
       required:
       - Conditions
       - Rights
@@ -6790,7 +6790,7 @@ components:
         Provider:
           type: string
         Rule:
-          $ref: '#/components/schemas/SsoRule'
+          $ref: "#/components/schemas/SsoRule"
       required:
       - Provider
       - Rule
@@ -6805,16 +6805,16 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Provider:
           description: Empty for a job, whose token names its issuer.
           type: string
         URL:
-          description: 'The address at which the client has verified the cluster: `https://HOST[:PORT]`.'
+          description: "The address at which the client has verified the cluster: `https://HOST[:PORT]`."
           type: string
       type: object
     StackCheck:
-      description: 'The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name.'
+      description: "The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the others by name."
       properties:
         Configs:
           description: Without their data.
@@ -6843,13 +6843,13 @@ components:
       properties:
         Deployment:
           anyOf:
-          - $ref: '#/components/schemas/Deployment'
-          - type: 'null'
+          - $ref: "#/components/schemas/Deployment"
+          - type: "null"
         Desired:
           minimum: 0
           type: integer
         Health:
-          $ref: '#/components/schemas/Health'
+          $ref: "#/components/schemas/Health"
         Name:
           type: string
         Running:
@@ -6859,11 +6859,11 @@ components:
           minimum: 0
           type: integer
         Status:
-          $ref: '#/components/schemas/StackStatus'
+          $ref: "#/components/schemas/StackStatus"
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - Name
       - Health
@@ -6908,7 +6908,7 @@ components:
         Changes:
           description: In the order of the deployment. Unchanged objects are omitted.
           items:
-            $ref: '#/components/schemas/ObjectChange'
+            $ref: "#/components/schemas/ObjectChange"
           type: array
         Errors:
           description: The reasons for which the manager would refuse the deployment, such as a quota.
@@ -6940,7 +6940,7 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         Constraints:
           description: The placement constraints that admission adds to the services of a deployer.
           items:
@@ -6948,10 +6948,10 @@ components:
           type: array
           uniqueItems: true
         DefaultLimits:
-          $ref: '#/components/schemas/DefaultLimits'
+          $ref: "#/components/schemas/DefaultLimits"
         Grants:
           items:
-            $ref: '#/components/schemas/Grant'
+            $ref: "#/components/schemas/Grant"
           type: array
           uniqueItems: true
         ID:
@@ -6959,7 +6959,7 @@ components:
         Name:
           type: string
         ProtectedBinds:
-          description: The paths of the binds that were granted since release 0.3. A node mounts one for a restricted task only if root alone can replace its components.
+          description: The paths of the binds that a node mounts for a restricted task only if root alone can replace their components. Each new grant of a bind adds its path.
           items:
             type: string
           type: array
@@ -6997,7 +6997,7 @@ components:
           description: Set once the stack has a deployer who is no admin of the cluster. The nodes and the proxy then isolate all its services.
           type: boolean
         Version:
-          $ref: '#/components/schemas/Version'
+          $ref: "#/components/schemas/Version"
       required:
       - ID
       - Version
@@ -7017,11 +7017,11 @@ components:
           type: array
           uniqueItems: true
         DefaultLimits:
-          $ref: '#/components/schemas/DefaultLimits'
+          $ref: "#/components/schemas/DefaultLimits"
           description: Zero restores the built-in default.
         Grant:
           items:
-            $ref: '#/components/schemas/Grant'
+            $ref: "#/components/schemas/Grant"
           type: array
           uniqueItems: true
         Quota:
@@ -7059,7 +7059,7 @@ components:
           uniqueItems: true
         Revoke:
           items:
-            $ref: '#/components/schemas/Grant'
+            $ref: "#/components/schemas/Grant"
           type: array
           uniqueItems: true
         Unlimited:
@@ -7084,7 +7084,7 @@ components:
           minimum: 0
           type: integer
         Health:
-          $ref: '#/components/schemas/Health'
+          $ref: "#/components/schemas/Health"
         Name:
           type: string
         Running:
@@ -7095,8 +7095,8 @@ components:
           type: integer
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - Name
       - Health
@@ -7109,7 +7109,7 @@ components:
       properties:
         DependsOn:
           items:
-            $ref: '#/components/schemas/Dependency'
+            $ref: "#/components/schemas/Dependency"
           type: array
         Spec:
           description: Refers to networks, secrets and configs by name.
@@ -7122,7 +7122,7 @@ components:
       description: A stack file before interpolation. The managers keep it for the editor of the web UI.
       properties:
         Author:
-          description: The client that has sent the text. The manager sets it. Empty for a text from release 0.1.0.
+          description: The client that has sent the text. The manager sets it. Empty if it is unknown.
           type: string
         IsTrusted:
           description: False if a deployer other than the reader may have chosen the text, which need not match the deployed services. The manager sets it.
@@ -7149,8 +7149,8 @@ components:
           type: array
         Project:
           anyOf:
-          - $ref: '#/components/schemas/ComposeProject'
-          - type: 'null'
+          - $ref: "#/components/schemas/ComposeProject"
+          - type: "null"
           description: With it, the manager searches the nodes for the data of the mounts, and adapts the services.
         Secrets:
           items:
@@ -7159,7 +7159,7 @@ components:
           type: array
         Services:
           items:
-            $ref: '#/components/schemas/StackServiceSpec'
+            $ref: "#/components/schemas/StackServiceSpec"
           type: array
       required:
       - Networks
@@ -7172,8 +7172,8 @@ components:
       properties:
         Backups:
           anyOf:
-          - $ref: '#/components/schemas/BackupShare'
-          - type: 'null'
+          - $ref: "#/components/schemas/BackupShare"
+          - type: "null"
           description: Absent if the stack has no quota for backups, and they were never enabled.
         Compose:
           description: Whether the last deployment had `--compose`. The next one then has it by default.
@@ -7182,8 +7182,8 @@ components:
           type: string
         Policy:
           anyOf:
-          - $ref: '#/components/schemas/StackPolicy'
-          - type: 'null'
+          - $ref: "#/components/schemas/StackPolicy"
+          - type: "null"
         Services:
           minimum: 0
           type: integer
@@ -7259,8 +7259,8 @@ components:
           type: string
         Restore:
           anyOf:
-          - $ref: '#/components/schemas/VolumeRestoreStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/VolumeRestoreStatus"
+          - type: "null"
           description: Present if the files come from a backup.
         Source:
           description: A host name.
@@ -7274,7 +7274,7 @@ components:
         Uses:
           description: The slots that have the volumes on the source or on the target.
           items:
-            $ref: '#/components/schemas/VolumeUse'
+            $ref: "#/components/schemas/VolumeUse"
           type: array
         Volumes:
           items:
@@ -7301,14 +7301,14 @@ components:
       description: Every page takes `offset`, `limit`, `search` and `sort`. The first sort key is the default. A filter takes a name or an id.
       properties:
         alerts:
-          $ref: '#/components/schemas/AlertStatus'
+          $ref: "#/components/schemas/AlertStatus"
           description: The channels, the silences and the last alerts. Needs the right `cluster`.
         audit:
-          description: 'Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`.'
+          description: "Newest first. `search` also matches the user and the action. Filter: `denied=1`. Needs the right `audit`."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/AuditRecord'
+                $ref: "#/components/schemas/AuditRecord"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7319,13 +7319,13 @@ components:
           - Rows
           type: object
         backups:
-          $ref: '#/components/schemas/BackupPage'
-          description: 'Sort keys: name, state.'
+          $ref: "#/components/schemas/BackupPage"
+          description: "Sort keys: name, state."
         configs:
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/ObjectRow'
+                $ref: "#/components/schemas/ObjectRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7336,14 +7336,14 @@ components:
           - Rows
           type: object
         drain:
-          $ref: '#/components/schemas/DrainPreview'
+          $ref: "#/components/schemas/DrainPreview"
           description: What a drain of `node` would do now. Needs the right `cluster`. A `GET` with `containers=1` also names the standalone containers. `reboot=1` previews the drain of `swarm host reboot`. For the quorum, `moves=1` assumes that the volumes move first, and `with=NODE,NODE` that these nodes are drained too.
         events:
           description: Newest first.
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/EventRow'
+                $ref: "#/components/schemas/EventRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7358,7 +7358,7 @@ components:
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/Revision'
+                $ref: "#/components/schemas/Revision"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7369,14 +7369,14 @@ components:
           - Rows
           type: object
         map:
-          $ref: '#/components/schemas/ClusterMap'
-          description: 'Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose letter is not `o`).'
+          $ref: "#/components/schemas/ClusterMap"
+          description: "Managers first, then by name. Filters: `service` (its nodes), `unsettled=1` (nodes whose letter is not `o`)."
         networks:
-          description: 'Sort keys: name, created. Filter: `stack`.'
+          description: "Sort keys: name, created. Filter: `stack`."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/ObjectRow'
+                $ref: "#/components/schemas/ObjectRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7387,14 +7387,14 @@ components:
           - Rows
           type: object
         node:
-          $ref: '#/components/schemas/NodeDetail'
+          $ref: "#/components/schemas/NodeDetail"
           description: Takes `node`.
         nodes:
-          description: 'Sort keys: name, state, role, tasks, cpu, memory.'
+          description: "Sort keys: name, state, role, tasks, cpu, memory."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/NodeRow'
+                $ref: "#/components/schemas/NodeRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7405,13 +7405,13 @@ components:
           - Rows
           type: object
         overview:
-          $ref: '#/components/schemas/Overview'
+          $ref: "#/components/schemas/Overview"
         problems:
-          description: 'Errors first. Filters: `stack`, `service`, `node`.'
+          description: "Errors first. Filters: `stack`, `service`, `node`."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/Problem'
+                $ref: "#/components/schemas/Problem"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7422,18 +7422,18 @@ components:
           - Rows
           type: object
         routes:
-          $ref: '#/components/schemas/RoutePage'
-          description: 'Sort keys: name, service, expiry. Filters: `stack`, `service`.'
+          $ref: "#/components/schemas/RoutePage"
+          description: "Sort keys: name, service, expiry. Filters: `stack`, `service`."
         search:
           description: The ten best matches of `search` among all kinds.
           items:
-            $ref: '#/components/schemas/Reference'
+            $ref: "#/components/schemas/Reference"
           type: array
         secrets:
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/ObjectRow'
+                $ref: "#/components/schemas/ObjectRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7444,14 +7444,14 @@ components:
           - Rows
           type: object
         service:
-          $ref: '#/components/schemas/ServiceDetail'
+          $ref: "#/components/schemas/ServiceDetail"
           description: Takes `service`.
         services:
-          description: 'Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`, `config`.'
+          description: "Sort keys: name, health, tasks, cpu, memory, updated. Filters: `stack`, `network`, `secret`, `config`."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/ServiceRow'
+                $ref: "#/components/schemas/ServiceRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7462,11 +7462,11 @@ components:
           - Rows
           type: object
         slots:
-          description: 'Takes `service` or `node`. Sort keys: name, state, node, cpu, memory.'
+          description: "Takes `service` or `node`. Sort keys: name, state, node, cpu, memory."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/SlotRow'
+                $ref: "#/components/schemas/SlotRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7477,14 +7477,14 @@ components:
           - Rows
           type: object
         stack:
-          $ref: '#/components/schemas/StackDetail'
+          $ref: "#/components/schemas/StackDetail"
           description: Takes `stack`. The deployment omits unchanged services, and all services once it has succeeded.
         stacks:
-          description: 'Sort keys: name, health, services, tasks, cpu, memory.'
+          description: "Sort keys: name, health, services, tasks, cpu, memory."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/StackRow'
+                $ref: "#/components/schemas/StackRow"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7495,17 +7495,17 @@ components:
           - Rows
           type: object
         task:
-          $ref: '#/components/schemas/TaskDetail'
+          $ref: "#/components/schemas/TaskDetail"
           description: Takes `task`.
         usage:
-          $ref: '#/components/schemas/UsageSummary'
+          $ref: "#/components/schemas/UsageSummary"
           description: The last hour of `service`, `stack` or `node`, or else of everything that the client sees.
         users:
-          description: 'Sort keys: name, role. Needs the right `users`.'
+          description: "Sort keys: name, role. Needs the right `users`."
           properties:
             Rows:
               items:
-                $ref: '#/components/schemas/User'
+                $ref: "#/components/schemas/User"
               type: array
             Total:
               description: The number of matching rows on all pages.
@@ -7516,8 +7516,8 @@ components:
           - Rows
           type: object
         volumes:
-          $ref: '#/components/schemas/VolumePage'
-          description: 'Sort keys: name, node. Filters: `stack`, `node`.'
+          $ref: "#/components/schemas/VolumePage"
+          description: "Sort keys: name, node. Filters: `stack`, `node`."
       required:
       - overview
       - problems
@@ -7581,14 +7581,14 @@ components:
           description: Whether the name of a service with `swarm.primary` leads to this task.
           type: boolean
         Name:
-          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          description: "`web.3`, or `web.HOSTNAME` in a global service."
           type: string
         Node:
           anyOf:
-          - $ref: '#/components/schemas/Reference'
-          - type: 'null'
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
         Phase:
-          $ref: '#/components/schemas/Phase'
+          $ref: "#/components/schemas/Phase"
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
@@ -7607,8 +7607,8 @@ components:
           type: string
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - ID
       - Name
@@ -7678,14 +7678,14 @@ components:
           description: Whether the name of a service with `swarm.primary` leads to this task.
           type: boolean
         Name:
-          description: '`web.3`, or `web.HOSTNAME` in a global service.'
+          description: "`web.3`, or `web.HOSTNAME` in a global service."
           type: string
         Node:
           anyOf:
-          - $ref: '#/components/schemas/Reference'
-          - type: 'null'
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
         Phase:
-          $ref: '#/components/schemas/Phase'
+          $ref: "#/components/schemas/Phase"
         Reason:
           description: Why the task waits or failed. Otherwise empty.
           type: string
@@ -7704,8 +7704,8 @@ components:
           type: string
         Usage:
           anyOf:
-          - $ref: '#/components/schemas/Usage'
-          - type: 'null'
+          - $ref: "#/components/schemas/Usage"
+          - type: "null"
       required:
       - ID
       - Name
@@ -7761,12 +7761,12 @@ components:
     UpdateResponse:
       properties:
         Warnings:
-          description: '`null` if there are none, as in Docker.'
+          description: "`null` if there are none, as in Docker."
           items:
             type: string
           type:
           - array
-          - 'null'
+          - "null"
       required:
       - Warnings
       type: object
@@ -7816,24 +7816,24 @@ components:
           type: string
         Credentials:
           items:
-            $ref: '#/components/schemas/Credential'
+            $ref: "#/components/schemas/Credential"
           type: array
         ID:
           type: string
         Name:
           type: string
         Rights:
-          $ref: '#/components/schemas/Rights'
+          $ref: "#/components/schemas/Rights"
         SSO:
           anyOf:
-          - $ref: '#/components/schemas/SsoIdentity'
-          - type: 'null'
+          - $ref: "#/components/schemas/SsoIdentity"
+          - type: "null"
           description: Absent for a user that an admin has created.
         UpdatedAt:
           format: date-time
           type: string
         Version:
-          $ref: '#/components/schemas/Version'
+          $ref: "#/components/schemas/Version"
       required:
       - ID
       - Version
@@ -7847,14 +7847,14 @@ components:
       description: The body of `POST /swarm/users/create`.
       properties:
         Credential:
-          $ref: '#/components/schemas/CredentialRequest'
+          $ref: "#/components/schemas/CredentialRequest"
         Name:
           type: string
         Rights:
-          $ref: '#/components/schemas/Rights'
+          $ref: "#/components/schemas/Rights"
       type: object
     Version:
-      description: 'The version of a stored object: the Raft log index of its last change.  A write names the version it read; a different stored one is a conflict ("update out of sequence").'
+      description: "The version of a stored object: the Raft log index of its last change.  A write names the version it read; a different stored one is a conflict (\"update out of sequence\")."
       properties:
         Index:
           description: Raft log index; zero means "never stored".
@@ -7869,8 +7869,8 @@ components:
           type: string
         Grant:
           anyOf:
-          - $ref: '#/components/schemas/Grant'
-          - type: 'null'
+          - $ref: "#/components/schemas/Grant"
+          - type: "null"
           description: The grant that allows it. `null` if the spec must change.
         Message:
           type: string
@@ -7911,7 +7911,7 @@ components:
           minimum: 0
           type:
           - integer
-          - 'null'
+          - "null"
         State:
           description: Empty, `moving`, `incomplete`, `missing`, `lost`, `outdated`, `left behind`, `unreachable`, `kept copy` or `newer copy`. The last two may also be missing or unreachable.
           type: string
@@ -7931,7 +7931,7 @@ components:
       properties:
         Volumes:
           items:
-            $ref: '#/components/schemas/VolumeCopy'
+            $ref: "#/components/schemas/VolumeCopy"
           type: array
         Warnings:
           items:
@@ -7963,8 +7963,8 @@ components:
           type: string
         Restore:
           anyOf:
-          - $ref: '#/components/schemas/VolumeRestoreStatus'
-          - type: 'null'
+          - $ref: "#/components/schemas/VolumeRestoreStatus"
+          - type: "null"
           description: Present if the files come from a backup.
         Source:
           description: A host name.
@@ -7993,7 +7993,7 @@ components:
       properties:
         Rows:
           items:
-            $ref: '#/components/schemas/VolumeRow'
+            $ref: "#/components/schemas/VolumeRow"
           type: array
         SilentNodes:
           description: The nodes whose list is absent or incomplete.
@@ -8028,11 +8028,11 @@ components:
         Name:
           type: string
         Node:
-          $ref: '#/components/schemas/Reference'
+          $ref: "#/components/schemas/Reference"
         Stack:
           type: string
         State:
-          description: '`null` if the cluster has no record of the volume on this node.'
+          description: "`null` if the cluster has no record of the volume on this node."
           enum:
           - current
           - moving
@@ -8045,7 +8045,7 @@ components:
           - null
           type:
           - string
-          - 'null'
+          - "null"
         UsedBy:
           properties:
             Rows:
@@ -8108,7 +8108,7 @@ components:
       properties:
         Results:
           additionalProperties:
-            $ref: '#/components/schemas/QueryResult'
+            $ref: "#/components/schemas/QueryResult"
           description: By query. The first result, and the one after an error, is never a patch.
           type: object
         Time:
