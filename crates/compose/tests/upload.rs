@@ -133,8 +133,7 @@ fn sent_files_and_variables_are_read() {
 fn a_byte_order_mark_is_no_part_of_a_text_but_of_a_secret() {
     let text = "\u{feff}include: [web.yml]\nsecrets: {new: {file: key}}";
     let files = [
-        ("web.yml", "\u{feff}services: {web: {image: 'web:$TAG', env_file: web.env}}"),
-        (".env", "\u{feff}TAG=2\r\n"),
+        ("web.yml", "\u{feff}services: {web: {image: 'web:2', env_file: web.env}}"),
         ("web.env", "\u{feff}A=1\r\n"),
         ("key", "\u{feff}value\r\n"),
     ];
@@ -144,6 +143,17 @@ fn a_byte_order_mark_is_no_part_of_a_text_but_of_a_secret() {
     let container = spec.services[0].spec.task_template.container_spec.as_ref().unwrap();
     assert_eq!((container.image.as_str(), container.env.join(" ").as_str()), ("web:2", "A=1"));
     assert_eq!(spec.secrets[0].data.bytes(), "\u{feff}value\r\n".as_bytes());
+}
+
+#[test]
+fn a_byte_order_mark_is_no_part_of_the_first_variable() {
+    let text = "services: {web: {image: 'web:$TAG'}}";
+
+    let (stack, _) = convert_as(Dialect::Compose, text, &[(".env", "\u{feff}TAG=2\r\n")], &[]);
+
+    let spec = stack.expect("the file is valid").spec;
+    let container = spec.services[0].spec.task_template.container_spec.as_ref().unwrap();
+    assert_eq!(container.image, "web:2");
 }
 
 #[test]

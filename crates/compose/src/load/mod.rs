@@ -527,7 +527,7 @@ mod tests {
         let files = [
             (
                 "a/main.yml",
-                "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: y}}",
+                "services: {w: {extends: {file: sub/base.yml, service: b}, tty: true}, v: {extends: w, image: z}}",
             ),
             (
                 "a/sub/base.yml",
@@ -538,7 +538,7 @@ mod tests {
         let text = loaded(&files, 1, &[]).expect("the files load");
         assert!(text.contains("path: ./sub/e.env"), "{text}");
         assert!(text.contains("source: ./sub/d") && text.contains("source: n"), "{text}");
-        assert!(text.contains("image: y") && text.matches("tty: true").count() == 2, "{text}");
+        assert!(text.contains("image: z") && text.matches("tty: true").count() == 2, "{text}");
     }
 
     #[test]
@@ -563,10 +563,10 @@ mod tests {
 
     #[test]
     fn profiles_choose_services() {
-        let file = [("a.yml", "services: {a: {image: x}, b: {image: y, profiles: [debug]}}")];
-        assert!(!loaded(&file, 1, &[]).expect("the files load").contains("image: y"));
-        assert!(loaded(&file, 1, &["debug"]).expect("the files load").contains("image: y"));
-        assert!(loaded(&file, 1, &["*"]).expect("the files load").contains("image: y"));
+        let file = [("a.yml", "services: {a: {image: x}, b: {image: z, profiles: [debug]}}")];
+        assert!(!loaded(&file, 1, &[]).expect("the files load").contains("image: z"));
+        assert!(loaded(&file, 1, &["debug"]).expect("the files load").contains("image: z"));
+        assert!(loaded(&file, 1, &["*"]).expect("the files load").contains("image: z"));
     }
 
     #[test]
