@@ -126,7 +126,7 @@ async fn a_credential_of_the_first_release_works_is_reported_and_gains_no_stack(
     world.put(Object::User(Arc::new(user))).await;
     set_rights(&world, "alice", of_stack("admin", "shop")).await;
     issue(dialer, &old, "alice/rotate", json!({})).await;
-    assert!(problems(&world).concat().contains("not recorded the issuer of a credential of alice"));
+    assert!(problems(&world).concat().contains("may have a copy of a credential of alice"));
     for rights in [of_cluster("viewer"), of_stack("viewer", "bank")] {
         assert!(
             set_rights(&world, "alice", rights)

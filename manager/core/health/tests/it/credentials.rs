@@ -54,7 +54,7 @@ fn a_suspension_and_a_removed_or_unknown_issuer_are_problems() {
     world_with_token(|token| token.origin.issuers.push(removed))
         .assert_cause(0, "limits a credential of ci");
     world_with_token(|token| token.origin.complete = false)
-        .assert_cause(0, "not recorded the issuer");
+        .assert_cause(0, "unknown issuer may have a copy");
 }
 
 #[test]
