@@ -126,6 +126,11 @@ fn find_named_releases(path: &str, text: &str, releases: &[String]) -> Vec<Strin
         if path.ends_with(".sh") { &["#"] } else { &["//", "/*", "*", "<!--"] };
     let mut violations = Vec::new();
     for (index, line) in text.lines().enumerate() {
+        // Most lines have no digit, and need none of the slower searches.
+        if !line.bytes().any(|byte| byte.is_ascii_digit()) && !line.contains("COMPAT") {
+            continue;
+        }
+
         let names_release = releases.iter().any(|release| {
             has_identifier(line, release) || has_number(line, release, comment_marks)
         });
