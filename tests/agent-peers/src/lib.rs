@@ -28,3 +28,18 @@ pub async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
         Err(_) => panic!("timed out waiting for: {what}"),
     }
 }
+
+/// Lets the next `span` of tokio's clock pass quickly. A paused clock would not do, because it jumps
+/// to each deadline while a test waits for a socket.
+pub fn hasten_clock(span: Duration) {
+    const STEP: Duration = Duration::from_millis(100);
+
+    tokio::spawn(async move {
+        for _ in 0..span.div_duration_f32(STEP) as u32 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::pause();
+            tokio::time::advance(STEP).await;
+            tokio::time::resume();
+        }
+    });
+}

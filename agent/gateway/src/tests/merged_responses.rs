@@ -2,8 +2,12 @@
 
 use super::fixture::{Fixture, serve_text};
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 use swarm_agent_peers::{
+    hasten_clock,
     raw::{RawConnection, call, message},
     until, with_timeout,
 };
@@ -204,6 +208,7 @@ async fn local_networks_are_served_without_a_leader() {
     let status = r#"{"state":"ready","has_leader":false}"#;
     *fixture.node.status.lock().expect("not poisoned") =
         Some(serde_json::from_str(status).expect("a status"));
+    hasten_clock(Duration::from_secs(3));
     for path in ["/networks", "/networks/own"] {
         assert_eq!(with_timeout(path, fixture.get(path)).await.0, 200, "{path}");
     }
@@ -234,6 +239,7 @@ async fn events_of_the_cluster_come_whenever_there_is_a_manager_and_come_once() 
     assert_eq!(raw.head().await.status, 200);
     assert_eq!(raw.chunk().await, b"first\n");
     promote(&fixture);
+    hasten_clock(Duration::from_secs(4));
     for id in 1..=3 {
         assert_eq!(String::from_utf8_lossy(&raw.chunk().await), event(id));
     }
