@@ -369,7 +369,7 @@ fn run_without_arm_build(world: &mut World) -> usize {
         for (node, task) in unfit {
             let mut status = TaskStatus { state: TaskState::Rejected, ..TaskStatus::default() };
             let kind = swarm_types::CauseKind::WrongArchitecture { detail: String::new() };
-            status.set_error(kind, "the swarm has the image only for amd64");
+            status.set_error(kind, "wrong architecture: the swarm has the image only for amd64");
             world.record_reports(node, &[(task, status)]);
         }
         world.run_agents();
