@@ -182,11 +182,14 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         _ => return None,
     };
 
+    // The status of a canary starts again with its rollback, so its task is older.
     let tasks = inputs
         .view
         .state
         .tasks_of_service(service.id)
-        .filter(|task| Some(task.created_at) >= update.started_at)
+        .filter(|task| {
+            Some(task.created_at) >= update.started_at || Some(task.id) == update.failed_task
+        })
         .filter_map(|task| last_end(task));
     let is_paused = severity == Severity::Error;
     let failed = tasks

@@ -272,6 +272,26 @@ fn an_automatic_rollback_is_reported_for_a_while() {
 }
 
 #[test]
+fn the_rollback_of_a_canary_names_the_failure_of_its_task() {
+    let mut world = World::with_nodes(1);
+    let spec = json!({
+        "Labels": {"swarm.canary": "1"},
+        "Mode": {"Replicated": {"Replicas": 2}},
+        "UpdateConfig": {"FailureAction": "rollback"},
+    });
+
+    for image in ["app", "crash"] {
+        world.deploy("web", image, spec.clone());
+        world.run(15);
+    }
+
+    assert_eq!(
+        world.problem_text(""),
+        "The update of web was rolled back | The container exited with code 3."
+    );
+}
+
+#[test]
 fn a_node_that_is_down_explains_its_services() {
     let mut world = World::with_nodes(2);
     world.deploy("web", "app", replicas(2));
