@@ -29,7 +29,7 @@ use swarm_planner::{
     volume_moves::end_copy_pass,
 };
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
-use swarm_store::{ProposeError, Store};
+use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, VolumeMoveId, backups::RESTORE_FAILURE, volumes::MovePhase};
 use tokio::time::{Instant, sleep};
 
@@ -150,20 +150,15 @@ impl MoveJob {
         };
 
         loop {
-            let changes = end_copy_pass(&self.store.state(), moving, result.clone(), crate::now());
-            let batch = Batch { by: Actor::Planner, guards: Vec::new(), changes };
-            match self.store.propose(batch).await {
-                Ok(_) => {}
-                Err(ProposeError::Conflict(conflict)) => {
-                    tracing::debug!(%conflict, "the result of a copy of volumes conflicted")
-                }
-                Err(error) => {
-                    tracing::warn!(
-                        %error,
-                        "could not store the result of a copy of volumes; retrying"
-                    )
-                }
+            let stored = self.store.update(|state| {
+                let changes = end_copy_pass(state, moving, result.clone(), crate::now());
+                let batch = Batch { by: Actor::Planner, guards: Vec::new(), changes };
+                Ok::<_, ProposeError>(Update::Commit(batch, ()))
+            });
+            if let Err(error) = stored.await {
+                tracing::warn!(%error, "could not store the result of a copy of volumes; retrying");
             }
+
             sleep(RETRY_DELAY).await;
         }
     }
