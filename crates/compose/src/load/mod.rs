@@ -537,7 +537,7 @@ mod tests {
         ];
         let text = loaded(&files, 1, &[]).expect("the files load");
         assert!(text.contains("path: ./sub/e.env"), "{text}");
-        assert!(text.contains("source: ./sub/d") && text.contains("source: n"), "{text}");
+        assert!(text.contains("source: ./sub/d") && text.contains(r#"source: "n""#), "{text}");
         assert!(text.contains("image: z") && text.matches("tty: true").count() == 2, "{text}");
     }
 
