@@ -11,15 +11,13 @@ use swarm_adopt::{Group, Plan, transfer::Side};
 use swarm_console::error::CliResult;
 use swarm_console::output::warn;
 
-/// Prints what the adoption would do, and changes nothing.
-pub async fn plan(options: PlanOptions<'_>) -> CliResult {
+pub(super) async fn plan(options: PlanOptions<'_>) -> CliResult {
     let adoption = Adoption::read()?;
     let hosts = connect(options, &adoption).await?;
     review_plan(options, &hosts, &adoption).await.map(drop)
 }
 
-/// Moves every group of services that Docker still runs.
-pub async fn adopt(options: PlanOptions<'_>, moves: MoveOptions) -> CliResult {
+pub(super) async fn adopt(options: PlanOptions<'_>, moves: MoveOptions) -> CliResult {
     let mut journal = Journal::open()?;
     let hosts = connect(options, &journal.adoption).await?;
     journal.adoption.set_hosts(hosts.records());

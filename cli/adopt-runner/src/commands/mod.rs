@@ -4,18 +4,35 @@ mod changes;
 mod forward;
 mod undo;
 
-pub use forward::{adopt, plan};
-pub use undo::undo;
-
 use super::adoption_journal::{Journal, Phase};
 use super::hosts::{SshFlags, SwarmHosts};
-use super::options::{Consent, NOT_CONFIRMED};
+use super::options::{Consent, MoveOptions, NOT_CONFIRMED, PlanOptions, UndoOptions};
 use super::{claim, finish};
+use futures_util::future::LocalBoxFuture;
 use swarm_client::Client;
 use swarm_console::error::CliResult;
 
+/// Prints what the adoption would do, and changes nothing.
+pub fn plan(options: PlanOptions<'_>) -> LocalBoxFuture<'_, CliResult> {
+    Box::pin(forward::plan(options))
+}
+
+/// Moves every group of services that Docker still runs.
+pub fn adopt(options: PlanOptions<'_>, moves: MoveOptions) -> LocalBoxFuture<'_, CliResult> {
+    Box::pin(forward::adopt(options, moves))
+}
+
+/// Returns everything to Docker's swarm.
+pub fn undo(options: UndoOptions<'_>) -> LocalBoxFuture<'_, CliResult> {
+    Box::pin(undo::undo(options))
+}
+
 /// Ends Docker's swarm for good. Returns a client of the agent on this host.
-pub async fn finish_adoption(ssh: &SshFlags, consent: Consent) -> CliResult<Client> {
+pub fn finish_adoption(ssh: &SshFlags, consent: Consent) -> LocalBoxFuture<'_, CliResult<Client>> {
+    Box::pin(run_finish(ssh, consent))
+}
+
+async fn run_finish(ssh: &SshFlags, consent: Consent) -> CliResult<Client> {
     let mut journal = Journal::open()?;
     let (hosts, record) = match &journal.adoption.phase {
         Phase::NotStarted => {

@@ -16,8 +16,7 @@ use swarm_types::volumes::VolumeMoveStatus;
 pub(super) const FINISHING: &str =
     "the hosts have begun to leave Docker's swarm: run `swarm adopt finish`";
 
-/// Returns everything to Docker's swarm.
-pub async fn undo(options: UndoOptions<'_>) -> CliResult {
+pub(super) async fn undo(options: UndoOptions<'_>) -> CliResult {
     let mut journal = Journal::open()?;
     match journal.adoption.phase {
         Phase::NotStarted => {
