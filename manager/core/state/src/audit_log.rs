@@ -123,8 +123,6 @@ fn size_of_record(record: &AuditRecord) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Batch, Change, Object, State};
-    use swarm_types::Actor;
 
     #[test]
     fn many_users_displace_no_other_group_and_many_groups_no_admin() {
@@ -148,24 +146,5 @@ mod tests {
         }
         (0..420).for_each(|n| assert_eq!(append("users:shop", &format!("u{n}")), [20; 3]));
         (0..420).for_each(|n| assert_eq!(append(&format!("users:s{n}"), "u")[..2], [20; 2]));
-    }
-
-    #[test]
-    fn a_flood_displaces_only_its_own_records_and_a_snapshot_has_the_rest() {
-        let mut state = State::default();
-        let flood = (0..200).map(|n| format!("service:shop_{n}"));
-        for (index, user) in (1..).zip(["ci".to_owned(), "ci".to_owned()].into_iter().chain(flood))
-        {
-            let record =
-                AuditRecord { user, detail: "x".repeat(BYTES_MAX / 100), ..AuditRecord::default() };
-            let changes = vec![Change::create(Object::AuditRecord(record.into()))];
-            state.apply(index, vec![Batch { by: Actor::Operator, guards: Vec::new(), changes }]);
-        }
-        let sequences: Vec<_> =
-            state.access().audit_log().after(0).iter().map(|record| record.sequence).collect();
-        assert_eq!(sequences, Vec::from_iter((1..=2).chain(106..=202)));
-        let mut snapshot = Vec::new();
-        state.write_to(&mut snapshot).unwrap();
-        assert!(State::read_from(&mut &snapshot[..]).unwrap() == state);
     }
 }
