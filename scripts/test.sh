@@ -37,6 +37,7 @@ run_test() {
 	keep_root
 	build_selected_programs
 
+	[ "$filter" ] || crates=$(echo "$crates" | grep -v "$tool_crates")
 	run_on_hosts unit,test
 }
 
@@ -53,6 +54,7 @@ run_test_all() {
 		build_selected_programs
 	else
 		step "test the web UI" sh scripts/web.sh test
+		[ "${AFTER_TEST:-}" != yes ] || test_tools
 		step "optimize the manager and the simulation" build_optimized
 		programs=$optimized
 		runner=cluster-tests
@@ -64,6 +66,14 @@ run_test_all() {
 	}
 	if [ "${AFTER_TEST:-}" = yes ]; then run_on_hosts test-all; else run_on_hosts unit,test,test-all; fi
 }
+
+# Runs the short tests that `make test` leaves out.
+test_tools() (
+	crates=$(echo "$crates" | grep "$tool_crates")
+	CHECK=
+	step "build the runner" build --bins --package swarm-test-runner
+	run_on_hosts unit,test
+)
 
 # Cargo builds the programs of a crate with its tests. Only the checks on hosts run all programs.
 build_selected_programs() {

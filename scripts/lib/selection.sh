@@ -7,6 +7,9 @@ list_crates() {
 	sed -n '/^members = /,/^]/s/^ *"\(.*\)",/\1/p' Cargo.toml
 }
 
+# The crates in these folders are tools for development, and no part of a program.
+tool_crates='^\(tests\|benchmarks\)\(/\|$\)'
+
 # usage: starts_with_crate FILTER. Succeeds for `agent` and for `agent worker::`, and fails for `agent restarts: a task survives`.
 starts_with_crate() {
 	! names_only_checks "$1" && list_crates | grep -qxF -- "${1%% *}"

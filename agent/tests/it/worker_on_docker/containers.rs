@@ -72,7 +72,7 @@ fn everything() -> ContainerSpec {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn everything_in_a_template_reaches_the_container() {
     let mut fixture = Fixture::new(120).await;
     let port =
@@ -170,7 +170,7 @@ async fn everything_in_a_template_reaches_the_container() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn anonymous_volumes_go_with_their_container() {
     let mut fixture = Fixture::new(121).await;
     let mounts =
@@ -190,7 +190,7 @@ async fn anonymous_volumes_go_with_their_container() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn the_host_is_described() {
     let testbed = super::fixture::start_host();
     let host = testbed.host(1).docker_url();

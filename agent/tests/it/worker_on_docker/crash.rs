@@ -53,7 +53,7 @@ fn kill_after(mut agent: Child, word: &str, later: Duration) {
 }
 
 #[tokio::test]
-#[ignore = "needs a host for a minute"]
+#[ignore = "needs an engine of its own"]
 async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
     let testbed = start_host();
     let host = testbed.host(1).docker_url();
@@ -109,7 +109,7 @@ async fn started_at(host: &str) -> std::collections::BTreeMap<String, String> {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn an_agent_that_stops_in_order_leaves_its_containers() {
     let mut fixture = Fixture::new(131).await;
     let spec = spec(131, SCRIPT);

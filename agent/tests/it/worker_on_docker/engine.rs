@@ -7,7 +7,7 @@ use swarm_types::TaskState;
 use tokio::task::spawn_blocking;
 
 #[tokio::test]
-#[ignore = "needs a host for a minute"]
+#[ignore = "needs an engine of its own"]
 async fn task_states_are_updated_after_an_engine_restart() {
     let testbed = start_host();
     let [stopping, starting] = [testbed.host(1); 2].map(Arc::clone);
@@ -41,7 +41,7 @@ async fn task_states_are_updated_after_an_engine_restart() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn an_interrupted_program_does_not_complete_although_it_exits_with_0() {
     let testbed = start_host();
     let mut fixture =

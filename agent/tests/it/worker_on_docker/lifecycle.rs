@@ -13,7 +13,7 @@ const SLEEP: &str = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
 const HUNGRY_CHILDREN: &str = "trap 'exit 137' USR1; while :; do (text=x; while :; do text=$text$text; done); sleep 0.1; done";
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn a_task_runs_stops_and_is_forgotten() {
     let mut fixture = Fixture::new(101).await;
     let spec = spec(101, SLEEP);
@@ -39,7 +39,7 @@ async fn a_task_runs_stops_and_is_forgotten() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn exits_and_kills_have_dockers_texts() {
     let mut fixture = Fixture::new(102).await;
     let zero = spec(102, "exit 0");
@@ -70,7 +70,7 @@ async fn exits_and_kills_have_dockers_texts() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn health_checks_hold_back_and_end_tasks() {
     let mut fixture = Fixture::new(105).await;
     let second = 1_000_000_000;
@@ -108,7 +108,7 @@ async fn health_checks_hold_back_and_end_tasks() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
     let mut fixture = Fixture::new(108).await;
     let test = ["CMD", "true"].map(str::to_owned).into();
@@ -154,7 +154,7 @@ async fn a_paused_task_keeps_running_and_the_kernel_is_named_for_its_kill() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn host_ports_are_reported_and_conflicts_fail_the_task() {
     let mut fixture = Fixture::new(106).await;
     let port = |target_port, published_port| PortConfig {
@@ -189,7 +189,7 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn invalid_containers_reject_or_fail_their_tasks() {
     let mut fixture = Fixture::new(108).await;
     let image = spec_of(
@@ -225,7 +225,7 @@ async fn invalid_containers_reject_or_fail_their_tasks() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn ten_tasks_run_soon() {
     let mut fixture = Fixture::new(111).await;
     // The containers must not compete with the engine for CPU.
@@ -241,7 +241,7 @@ async fn ten_tasks_run_soon() {
 }
 
 #[tokio::test]
-#[ignore = "needs a host"]
+#[ignore = "needs an engine of its own"]
 async fn an_image_on_the_host_needs_no_registry() {
     let mut fixture = Fixture::new(112).await;
     fixture.restart_with(false).await;
