@@ -90,8 +90,8 @@ download() {
 	result=0
 	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode oidc-provider restic moto || result=$?
 	[ "$result" -le 1 ] || return "$result"
-	# Only `make test-long` and the benchmarks need these four.
-	images=$(ls examples/images | grep -vx 'haproxy\|ledgers\|patroni\|redis')
+	# Only `make test-long` and the benchmarks need these.
+	images=$(ls examples/images | grep -vx 'galera\|haproxy\|ledgers\|patroni\|redis\|tomcat\|wordpress')
 	# shellcheck disable=SC2086 # One argument for each image.
 	env --default-signal sh examples/images.sh --make $images && return "$result"
 }

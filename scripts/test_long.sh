@@ -7,7 +7,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
+all_parts="test seeds endurance compose traefik chaos data databases examples tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 upgraded_programs=${SWARM_UPGRADE_FROM:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
@@ -84,6 +84,10 @@ run_data() (
 run_databases() {
 	sh scripts/fetch.sh oldest-docker sshd moto && sh examples/images.sh --make etcd patroni redis galera wordpress || return
 	run_checks SWARM_DATABASES=yes "databases, ${SWARM_DATABASES:-}" --jobs 1
+}
+
+run_examples() {
+	sh examples/images.sh --make tomcat etcd galera wordpress && run_checks SWARM_LONG_EXAMPLES=yes "the walkthrough passes"
 }
 
 run_tutorial() {
