@@ -87,7 +87,7 @@ run_databases() {
 }
 
 run_examples() {
-	sh examples/images.sh --make tomcat etcd galera wordpress && run_checks SWARM_LONG_EXAMPLES=yes "the walkthrough passes"
+	sh examples/images.sh --make tomcat etcd galera wordpress && run_checks SWARM_LONG_EXAMPLES=yes "example "
 }
 
 run_tutorial() {

@@ -102,7 +102,7 @@ pub(super) struct IsolationStatus {
     pub(super) is_clear: bool,
 }
 
-/// A handle to the [`IsolationLoop`].
+/// A handle to the `IsolationLoop`.
 #[derive(Clone)]
 pub struct TaskIsolation {
     config_rx: watch::Receiver<NetworkConfig>,

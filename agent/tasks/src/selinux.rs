@@ -8,7 +8,7 @@
 //! |---|---|
 //! | a secret or a config | the `MountLabel` of its container |
 //! | the socket of a service account | the same; the listener has the `ProcessLabel` |
-//! | a `resolv.conf`, which containers share | [`SHARED_LABEL`] |
+//! | a `resolv.conf`, which containers share | `SHARED_LABEL` |
 //!
 //! The engine labels volumes at each start. The agent never labels the source of a user's bind.
 //! Without SELinux the engine reports no labels, and nothing here changes a file.

@@ -88,7 +88,7 @@ impl Images {
         Ok(self.fetched.add((image.id, name)).await?)
     }
 
-    /// Puts the image into the engine, for [`Self::container_reference`]. Returns false if no node
+    /// Puts the image into the engine, for `container_reference`. Returns false if no node
     /// has it, or this node has to pull it. Dropping the future cancels the transfer, unless
     /// another caller waits for it.
     pub async fn ensure(&self, request: &FindImageRequest) -> Result<bool, ImageError> {

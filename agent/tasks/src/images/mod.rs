@@ -102,7 +102,7 @@ impl Images {
         self.tag_times.run(&self.engine).await;
     }
 
-    /// Finds the build that [`choose_image`] chooses for a client, and returns the name under which
+    /// Finds the build that `choose_image` chooses for a client, and returns the name under which
     /// its node has it.
     pub async fn locate(
         &self,

@@ -92,7 +92,7 @@ impl TaskFiles {
     }
 
     /// Labels the contents for the container, and reveals them to the engine while `start` runs.
-    /// Dropping the future leaves them revealed until the next [`Self::conceal`], because the
+    /// Dropping the future leaves them revealed until the next `conceal`, because the
     /// engine goes on with the start.
     pub async fn reveal_during<T>(
         &self,
