@@ -65,16 +65,19 @@ pub(crate) async fn check_cluster(context: &Context, view: &View) -> ApiResult {
 /// The state explains a node that is down.
 fn describe_silent_node(node: &Node) -> Option<Finding> {
     let advice = advise_absent_node(node);
-    match node.api.status.state {
-        NodeState::Ready => Some(Finding::error(
-            "node",
-            "the node sent no results",
-            "Run `swarm doctor --local` on that host",
-        )),
+    let ask_host = "Run `swarm doctor --local` on that host";
+    let status = &node.api.status;
+
+    match status.state {
         // A node that has only joined has no host name yet.
         NodeState::Unknown if !node.api.description.hostname.is_empty() => {
             Some(Finding::warning("node", "the node has not connected since the restore", advice))
         }
+        NodeState::Ready | NodeState::Unknown if !status.message.is_empty() => {
+            let text = format!("the node sent no results, and its status says: {}", status.message);
+            Some(Finding::error("node", text, ask_host))
+        }
+        NodeState::Ready => Some(Finding::error("node", "the node sent no results", ask_host)),
         NodeState::Unknown => {
             Some(Finding::warning("node", "the node has joined and never connected", advice))
         }

@@ -82,7 +82,7 @@ impl NodeUpdate {
             Self::CopyGone(ip) => node.hosts.copies.retain(|copy| copy.address.ip() != *ip),
             Self::Description(description) => set_description(node, description),
             // A node that is down keeps the reason as its status message.
-            Self::Problems(problems, causes) if node.api.status.state == NodeState::Ready => {
+            Self::Problems(problems, causes) if node.api.status.state != NodeState::Down => {
                 node.set_status_message(problems, causes.clone());
             }
             Self::Problems(..) => {}

@@ -66,6 +66,18 @@ async fn an_outdated_agent_is_refused_and_its_node_stays_ready_while_it_retries(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_only_joined_shows_the_refusal_of_its_agent() {
+    let world = World { standing: None, ..world().await };
+
+    connect(&world).await;
+
+    let state = world.store.state();
+    let status = &state.node(node(1)).expect("the node").api.status;
+    assert_eq!(status.state, NodeState::Unknown);
+    assert_names_the_upgrade(&status.message);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_leader_refuses_an_outdated_agent_that_an_older_manager_has_accepted() {
     let world = disconnected_node().await;
     let registration = LeaderMessage::Register {

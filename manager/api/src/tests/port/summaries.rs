@@ -378,3 +378,18 @@ async fn the_doctor_and_the_overview_list_the_same_problems() {
     );
     assert_eq!(list(&world.get("/swarm/summaries/problems").await.1["Rows"]), of_doctor);
 }
+
+#[tokio::test]
+async fn the_doctor_quotes_the_status_of_a_silent_node() {
+    for (state, hostname) in [(NodeState::Ready, "w1"), (NodeState::Unknown, "")] {
+        let world = World::new();
+        let mut refused = node(2, hostname, Role::Worker);
+        refused.api.status.state = state;
+        refused.api.status.message = "its agent is too old".into();
+        world.put(Object::Node(Arc::new(refused))).await;
+
+        let findings = world.get("/swarm/doctor").await.1.to_string();
+
+        assert!(findings.contains("its status says: its agent is too old"), "{findings}");
+    }
+}
