@@ -96,10 +96,12 @@ async fn everything_in_a_template_reaches_the_container() {
         }),
         ..ResourceRequirements::default()
     });
+
     let one = task(&spec, 4);
     fixture.assign(vec![spec.clone()], vec![one.clone()]).await;
     let running = fixture.reaches(one.id, TaskState::Running).await;
     let container = fixture.inspect(&running).await;
+
     assert_eq!(container.name.as_deref(), Some(format!("/service120.4.{}", one.id).as_str()));
     let config = container.config.expect("the field is set");
     let labels = config.labels.expect("the field is set");
@@ -112,6 +114,7 @@ async fn everything_in_a_template_reaches_the_container() {
     ] {
         assert_eq!(labels.get(key).map(String::as_str), Some(value), "{key}");
     }
+
     assert_eq!(config.entrypoint, Some(words(&["sh", "-c"])));
     assert_eq!(config.cmd, Some(words(&["sleep 600"])));
     assert_eq!(config.hostname.as_deref(), Some("service120-4"));
@@ -124,6 +127,7 @@ async fn everything_in_a_template_reaches_the_container() {
     assert_eq!(config.user.as_deref(), Some("65534:65534"));
     assert_eq!((config.tty, config.open_stdin), (Some(true), Some(true)));
     assert_eq!((config.stop_signal.as_deref(), config.stop_timeout), (Some("SIGINT"), Some(3)));
+
     let host = container.host_config.expect("the field is set");
     assert_eq!(
         (host.nano_cpus, host.memory, host.pids_limit),
@@ -134,12 +138,14 @@ async fn everything_in_a_template_reaches_the_container() {
         (host.init, host.readonly_rootfs, host.oom_score_adj),
         (Some(true), Some(true), Some(321))
     );
+
     assert_eq!(host.group_add, Some(words(&["999"])));
     assert_eq!(host.extra_hosts, Some(words(&["db:10.9.8.7"])));
     assert_eq!(host.dns, Some(words(&["10.9.8.1"])));
     assert_eq!(host.dns_search, Some(words(&["example.org"])));
     assert_eq!(host.dns_options, Some(words(&["ndots:2"])));
     assert_eq!(host.sysctls.map(|all| all.len()), Some(1));
+
     assert_eq!(
         (host.cap_add, host.cap_drop),
         (Some(words(&["CAP_NET_ADMIN"])), Some(words(&["CAP_MKNOD"])))
@@ -147,6 +153,7 @@ async fn everything_in_a_template_reaches_the_container() {
     let security = host.security_opt.expect("the field is set");
     assert!(security.contains(&"seccomp=unconfined".to_owned()), "{security:?}");
     assert!(security.iter().any(|option| option.starts_with("no-new-privileges")), "{security:?}");
+
     assert_eq!(host.ulimits.map(|all| (all[0].soft, all[0].hard)), Some((Some(100), Some(200))));
     assert_eq!(
         host.log_config.and_then(|log| log.config).map(|options| options["max-size"].clone()),
@@ -155,6 +162,7 @@ async fn everything_in_a_template_reaches_the_container() {
     assert!(
         host.restart_policy.and_then(|policy| policy.maximum_retry_count).unwrap_or_default() == 0
     );
+
     let mounts = container.mounts.expect("the field is set");
     let volume =
         mounts.iter().find(|mount| mount.destination.as_deref() == Some("/data")).expect("mounted");
@@ -163,6 +171,7 @@ async fn everything_in_a_template_reaches_the_container() {
         mounts.iter().find(|m| m.destination.as_deref() == Some("/b")).and_then(|m| m.rw),
         Some(false)
     );
+
     let volume = volume.name.clone().expect("named");
     let docker = fixture.docker.clone();
     fixture.close().await;

@@ -57,6 +57,7 @@ fn kill_after(mut agent: Child, word: &str, later: Duration) {
 async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
     let testbed = start_host();
     let host = testbed.host(1).docker_url();
+
     // Covers the assignment, the creations, the starts and the steady state.
     let moments = [0, 30, 200, 700, 1_500].map(|ms| ("ASSIGNED", ms));
     for (round, (word, delay_ms)) in moments.into_iter().chain([("RUNNING", 0)]).enumerate() {
@@ -65,6 +66,7 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
         let kill = move || kill_after(agent, word, Duration::from_millis(delay_ms));
         tokio::task::spawn_blocking(kill).await.expect("killed");
         let before = started_at(&host).await;
+
         // Unflushed records are lost, and the managers resend the assignment.
         let mut fixture = Fixture::at(&host, SEED, &dir).await;
         let spec = spec(SEED, SCRIPT);
@@ -73,6 +75,7 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
         for task in &tasks {
             fixture.reaches(task.id, TaskState::Running).await;
         }
+
         assert_eq!(
             fixture.containers().await,
             usize::from(TASKS),
@@ -86,6 +89,7 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
                 "{name} was started twice, killed {delay_ms} ms after {word}"
             );
         }
+
         eprintln!("killed {delay_ms} ms after {word} with {} running: adopted", before.len());
         fixture.close().await;
     }

@@ -88,6 +88,7 @@ async fn health_checks_hold_back_and_end_tasks() {
         stop_grace_period: Some(second),
         ..ContainerSpec::default()
     };
+
     // Passes once, then fails, and ignores the request to stop.
     let spec = spec_of(
         105,
@@ -95,12 +96,14 @@ async fn health_checks_hold_back_and_end_tasks() {
             "trap '' TERM; sleep 2; touch /ok; sleep 3; rm /ok || /bin/busybox rm /ok; while :; do sleep 1; done",
         ),
     );
+
     let one = task(&spec, 1);
     fixture.assign(vec![spec], vec![one.clone()]).await;
     fixture.reaches(one.id, TaskState::Starting).await;
     let began = Instant::now();
     fixture.reaches(one.id, TaskState::Running).await;
     assert!(began.elapsed() > Duration::from_secs(1), "it ran before it was healthy");
+
     let failed = fixture.reaches(one.id, TaskState::Failed).await;
     assert_eq!(failed.err, "task: non-zero exit (137): dockerexec: unhealthy container");
     assert_eq!(failed.cause.expect("it has a cause").health_output, "no file");
@@ -163,6 +166,7 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
         publish_mode: PublishMode::Host,
         ..PortConfig::default()
     };
+
     let chosen = with_ports(spec(106, SLEEP), vec![port(80, 0)]);
     let one = task(&chosen, 1);
     fixture.assign(vec![chosen.clone()], vec![one.clone()]).await;
@@ -173,12 +177,14 @@ async fn host_ports_are_reported_and_conflicts_fail_the_task() {
         (1, 80, PublishMode::Host)
     );
     assert!(reported[0].published_port >= 1024, "{reported:?}");
+
     let taken = with_ports(spec(107, SLEEP), vec![port(80, reported[0].published_port)]);
     let two = task(&taken, 2);
     fixture.assign(vec![chosen.clone(), taken.clone()], vec![one.clone(), two.clone()]).await;
     let failed = fixture.reaches(two.id, TaskState::Failed).await;
     assert!(failed.err.starts_with("starting container failed: "), "{}", failed.err);
     assert!(failed.err.contains("port is already allocated"), "{}", failed.err);
+
     // A task that stops gives its port to the next one.
     let three = task(&taken, 3);
     let tasks =
@@ -207,8 +213,10 @@ async fn invalid_containers_reject_or_fail_their_tasks() {
         110,
         ContainerSpec { command: vec!["/nonexistent".into()], ..ContainerSpec::default() },
     );
+
     let tasks = [task(&image, 1), task(&bind, 2), task(&command, 3)];
     fixture.assign(vec![image, bind, command], tasks.to_vec()).await;
+
     let status = fixture.reaches(tasks[0].id, TaskState::Rejected).await;
     assert!(
         status.err.contains(": No such image: swarm-test-no-such-image:latest (pull failed: "),
@@ -216,8 +224,10 @@ async fn invalid_containers_reject_or_fail_their_tasks() {
         status.err
     );
     assert_eq!(status.message, "preparing");
+
     let status = fixture.reaches(tasks[1].id, TaskState::Rejected).await;
     assert_eq!(status.err, "invalid bind mount source, source path not found: /nonexistent/x");
+
     let status = fixture.reaches(tasks[2].id, TaskState::Failed).await;
     assert!(status.err.starts_with("starting container failed: "), "{}", status.err);
     assert!(status.err.contains("no such file or directory"), "{}", status.err);

@@ -502,6 +502,7 @@ mod tests {
                 .ok_or_else(|| crate::ReadError::not_found("no such file or directory"))?;
             Ok(file.1.as_bytes().to_vec())
         };
+
         let sources: Vec<Source> = files[..take]
             .iter()
             .map(|(name, text)| {
@@ -518,6 +519,7 @@ mod tests {
             profiles: &profiles,
             budget: crate::Budget::default(),
         };
+
         let project = load(&sources, &load_options).map_err(|error| error.to_string())?;
         Ok(crate::yaml::text(&project.tree))
     }

@@ -126,6 +126,7 @@ async fn another_stack_changes_no_summary() {
     );
     world.worker(2, "w1").await;
     deploy(&world, "blog", 1).await;
+
     let mut viewer = Watcher::as_viewer(&world).await;
     world
         .post(
@@ -139,11 +140,13 @@ async fn another_stack_changes_no_summary() {
     )
     .await
     .unwrap();
+
     let mut before = Vec::new();
     for query in all_queries("shop", 2) {
         before.push((eve.ask(&query).await, query));
         viewer.ask("overview").await;
     }
+
     deploy(&world, "shop", 2).await;
     let mut showing = Vec::new();
     for (expected, query) in before {
@@ -158,11 +161,13 @@ async fn another_stack_changes_no_summary() {
         );
         assert_eq!(eve.ask(&query).await, expected, "{query}");
     }
+
     showing.dedup();
     assert_eq!(
         showing.join(" "),
         "problems events map search stacks stack services service slots task networks secrets configs routes"
     );
+
     for query in ["users", "alerts", "audit", "drain?node=w1"] {
         assert_eq!(viewer.ask(query).await["Error"]["Status"], 403);
     }

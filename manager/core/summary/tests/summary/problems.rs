@@ -77,11 +77,13 @@ fn each_cause_has_plain_words_and_a_fix_ends_it() {
             image,
             json!({"TaskTemplate": {"Resources": {"Limits": {"MemoryBytes": 64 << 20}}}}),
         );
+
         let texts = world.run(65);
         assert!(
             texts.len() > 1 && texts[1..].iter().all(|text| text.contains(cause)),
             "{texts:#?}"
         );
+
         world.deploy("web", "app", replicas(1));
         world.run(8);
         assert_eq!(world.problem_text(""), "");
@@ -110,8 +112,10 @@ fn an_unusable_image_keeps_the_remedy_of_its_task() {
     ] {
         let mut world = World::with_nodes(1);
         world.error = Some(error);
+
         world.deploy("web", "crash", replicas(1));
         world.run(60);
+
         let problem = world.find_problems().remove(0);
         let text = format!("{} {}", problem.cause, problem.advice);
         assert!(
