@@ -183,13 +183,14 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
     };
 
     // The status of a canary starts again with its rollback, so its task is older.
+    let belongs_to_update = |task: &swarm_state::Task| {
+        Some(task.created_at) >= update.started_at || Some(task.id) == update.failed_task
+    };
     let tasks = inputs
         .view
         .state
         .tasks_of_service(service.id)
-        .filter(|task| {
-            Some(task.created_at) >= update.started_at || Some(task.id) == update.failed_task
-        })
+        .filter(|task| belongs_to_update(task))
         .filter_map(|task| last_end(task));
     let is_paused = severity == Severity::Error;
     let failed = tasks
