@@ -37,7 +37,7 @@ run_test() {
 	keep_root
 	build_selected_programs
 
-	[ "$filter" ] || crates=$(echo "$crates" | grep -v "$tool_crates")
+	[ "$filter" ] || crates=$(echo "$crates" | grep -v "$tool_crate_pattern")
 	run_on_hosts unit,test
 }
 
@@ -69,7 +69,7 @@ run_test_all() {
 
 # Runs the short tests that `make test` leaves out.
 test_tools() (
-	crates=$(echo "$crates" | grep "$tool_crates")
+	crates=$(echo "$crates" | grep "$tool_crate_pattern")
 	CHECK=
 	step "build the runner" build --bins --package swarm-test-runner
 	run_on_hosts unit,test

@@ -7,8 +7,8 @@ list_crates() {
 	sed -n '/^members = /,/^]/s/^ *"\(.*\)",/\1/p' Cargo.toml
 }
 
-# The crates in these folders are tools for development, and no part of a program.
-tool_crates='^\(tests\|benchmarks\)\(/\|$\)'
+# Matches the directories of the crates that are tools for development, and no part of a program.
+tool_crate_pattern='^\(tests\|benchmarks\)\(/\|$\)'
 
 # usage: starts_with_crate FILTER. Succeeds for `agent` and for `agent worker::`, and fails for `agent restarts: a task survives`.
 starts_with_crate() {
