@@ -87,7 +87,8 @@ run_databases() {
 }
 
 run_examples() {
-	sh examples/images.sh --make tomcat etcd galera wordpress && run_checks SWARM_LONG_EXAMPLES=yes "example "
+	sh examples/images.sh --make tomcat etcd galera wordpress || return
+	for example in tomcat galera-wordpress; do run_checks SWARM_LONG_EXAMPLES=yes "example $example:" || return; done
 }
 
 run_tutorial() {
