@@ -228,6 +228,7 @@ impl Actor {
                 }
                 Action::Transition(mut step) => {
                     progress.hooks.add_failure(&mut step);
+                    step.error = step.error.map(|error| self.mark_options(error));
                     progress.backoff.reset();
                     self.record.apply(step, self.observed.container(), now());
                     self.log_state();
@@ -300,7 +301,7 @@ impl Actor {
             Ok(()) => progress.backoff.reset(),
             Err(StepError::Final { message, error }) => {
                 self.observed = Observation::Stale;
-                let step = after_fatal_error(&self.record, message, error);
+                let step = after_fatal_error(&self.record, message, self.mark_options(error));
                 self.record.apply(step, None, now());
                 self.log_state();
                 self.remove_files_if_terminal().await;
@@ -721,13 +722,21 @@ impl Actor {
     }
 
     /// Shows the error in the task's status, unless it is already there.
-    async fn report_transient_error(&mut self, mut error: TaskError) {
+    async fn report_transient_error(&mut self, error: TaskError) {
+        let mut error = self.mark_options(error);
         truncate_status_text(&mut error.text);
         if self.record.status.err != error.text && !self.record.status.state.is_terminal() {
             self.record.status.set_error(error.kind, error.text);
             self.record.status.truncate_texts();
             self.record.status.timestamp = now();
             self.report_record().await;
+        }
+    }
+
+    fn mark_options(&self, error: TaskError) -> TaskError {
+        match &self.template {
+            Some((_, spec)) => error.mark_options(&spec.template),
+            None => error,
         }
     }
 

@@ -57,7 +57,12 @@ fn the_values_of_variables_and_of_driver_options_need_the_right_env() {
 fn an_error_ends_where_it_quotes_a_private_value() {
     let world = World::new();
 
-    for start in ["expanding env", "expanding secret", "port 80 is already in use by service"] {
+    for start in [
+        "expanding env",
+        "expanding secret",
+        swarm_types::access::OPTION_QUOTE,
+        "port 80 is already in use by service",
+    ] {
         let mut error = format!("{start} hidden");
         world.admin().redact_error(&mut error);
         assert!(error.ends_with("hidden"));
