@@ -66,9 +66,8 @@ impl ClusterSurvey {
     /// Uses the last findings of the nodes, except where the state has newer facts. The nodes run
     /// their checks only for the API port and for alerts.
     pub fn list_problems(&self, sources: &ProblemSources, view: &View) -> Vec<Problem> {
-        let is_responsive = |node: &Node| {
-            node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive
-        };
+        let is_responsive =
+            |node: &Node| node.api.status.state == NodeState::Ready && !node.is_unresponsive();
         let is_current = |finding: &&Finding| match finding.check.as_str() {
             "node" | "quorum" | "session" => false,
             "manager-path" if self.peers.iter().any(|peer| peer.reachable == Some(false)) => false,

@@ -544,7 +544,7 @@ impl<T: TaskWorker> Session<T> {
         let clock_fault = self.state.borrow().clock_fault.map(|fault| fault.to_string());
         texts.extend(clock_fault.clone());
 
-        Event::Problems(texts, NodeCauses { has_left: false, clock_fault, port_refusals })
+        Event::Problems(texts, NodeCauses { clock_fault, port_refusals, ..NodeCauses::default() })
     }
 
     async fn on_accepted(&mut self, addr: &str) {

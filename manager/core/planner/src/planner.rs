@@ -800,6 +800,7 @@ fn is_same_for_placement(old: &Node, new: &Node) -> bool {
         && old.state_since == new.state_since
         && old.host_addresses == new.host_addresses
         && old.devices == new.devices
+        && old.is_unresponsive() == new.is_unresponsive()
         && a.spec == b.spec
         && a.status.state == b.status.state
         && a.status.addr == b.status.addr

@@ -149,7 +149,7 @@ pub(crate) fn may_become_ready(node: &Node) -> bool {
 pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
         && node.api.spec.availability == Availability::Active
-        && !node.api.description.engine.unresponsive
+        && !node.is_unresponsive()
 }
 
 pub(crate) fn restarts_in_place(service: &Service) -> bool {

@@ -25,7 +25,9 @@ use std::{sync::Arc, time::Duration};
 use swarm_protocol::{CloseReason, LeaderMessage, LeaderResponse};
 use swarm_state::{Key, Node, Object};
 use swarm_store::{Leadership, Store, barrier::TermBarrier, loops::Loops};
-use swarm_types::{NodeId, NodeState, Release, Timestamp, limits::truncate_status_text};
+use swarm_types::{
+    NodeId, NodeState, Release, Timestamp, causes::NodeCauses, limits::truncate_status_text,
+};
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
     time::Instant,
@@ -408,7 +410,8 @@ impl LeaderTerm {
             LeaderMessage::OutdatedAgent { node_id }
             | LeaderMessage::Register { node_id, standing: None, .. } => {
                 self.liveness.keep_up(node_id, at.after(REFUSAL_GRACE));
-                let problem = NodeUpdate::Problems(describe_outdated_agent(), Default::default());
+                let causes = NodeCauses { is_refused: true, ..NodeCauses::default() };
+                let problem = NodeUpdate::Problems(describe_outdated_agent(), causes);
                 self.writes.queue_request(node_id, problem, response_tx);
             }
             LeaderMessage::Description { node_id, description } => self.writes.queue_request(

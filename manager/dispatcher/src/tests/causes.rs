@@ -46,7 +46,7 @@ async fn the_causes_of_a_node_last_as_long_as_its_problems() {
     ] {
         if let Some(fault) = announced {
             let clock_fault = Some(fault.to_owned());
-            let causes = NodeCauses { has_left: true, clock_fault, port_refusals: Vec::new() };
+            let causes = NodeCauses { has_left: true, clock_fault, ..NodeCauses::default() };
             agent.send(FromAgent::ProblemCauses(causes)).await;
         }
         agent.send(FromAgent::Problems(vec![problem.to_owned()])).await;

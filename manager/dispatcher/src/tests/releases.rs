@@ -33,6 +33,7 @@ fn assert_is_ready_and_shows(world: &World, refusal: &str) {
     let state = world.store.state();
     let status = &state.node(node(1)).expect("the node").api.status;
     assert_eq!((status.state, status.message.as_str()), (NodeState::Ready, refusal));
+    assert!(state.node(node(1)).expect("the node").is_unresponsive());
     assert_names_the_upgrade(refusal);
 }
 

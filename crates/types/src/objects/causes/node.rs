@@ -17,6 +17,9 @@ pub struct NodeCauses {
     /// The node is down because of `swarm leave`.
     #[serde(skip_serializing_if = "is_default")]
     pub has_left: bool,
+    /// The managers give the agent no session, because it is too old.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_refused: bool,
     /// Set while the node's clock is wrong. It says by how much.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_fault: Option<String>,
@@ -28,6 +31,7 @@ impl NodeCauses {
     /// Keeps what an agent can know, and limits its size.
     pub fn bound_report(&mut self) {
         self.has_left = false;
+        self.is_refused = false;
         self.clock_fault.iter_mut().for_each(truncate_status_text);
         self.port_refusals.retain(|refusal| refusal.service.len() <= NAME_BYTES_MAX);
         self.port_refusals.truncate(PORT_REFUSALS_MAX);

@@ -64,10 +64,8 @@ fn list_matching_nodes<'a>(state: &'a State, service: &Service) -> Vec<&'a Node>
 fn select_working_nodes(nodes: &[&Node], availability: Availability) -> BTreeSet<NodeId> {
     nodes
         .iter()
+        .filter(|node| node.api.status.state != NodeState::Down && !node.is_unresponsive())
         .map(|node| &node.api)
-        .filter(|node| {
-            node.status.state != NodeState::Down && !node.description.engine.unresponsive
-        })
         .filter(|node| node.spec.availability == availability)
         .map(|node| node.id)
         .collect()

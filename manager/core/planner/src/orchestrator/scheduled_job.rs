@@ -225,9 +225,8 @@ fn takes_part(pass: &ServicePass<'_, '_>, key: SlotKey) -> bool {
     }
     let Some(node) = pass.planning.node(Some(id)) else { return false };
 
-    let engine = &node.api.description.engine;
     node.api.spec.availability == Availability::Active
-        && !engine.unresponsive
+        && !node.is_unresponsive()
         && !is_unregistered(node)
 }
 

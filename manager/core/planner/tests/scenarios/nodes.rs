@@ -424,3 +424,17 @@ fn a_drain_does_not_wait_for_the_delay_of_an_update() {
         "the update judges them, and the other slots wait"
     );
 }
+
+#[test]
+fn a_refused_node_keeps_its_tasks_and_gets_new_ones_after_its_upgrade() {
+    let mut world = World::with_nodes(2).service("web", 2).settled();
+
+    world.edit_node("n1", |node| node.causes.is_refused = true);
+    world.scale("web", 4);
+    let mut world = world.global("agent").settled();
+    assert_eq!((world.spread("web"), world.running("agent")), (vec![1, 3], 1));
+
+    world.edit_node("n1", |node| node.causes.is_refused = false);
+    world.settle_for(1);
+    assert_eq!(world.running("agent"), 2);
+}

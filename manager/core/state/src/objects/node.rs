@@ -86,6 +86,13 @@ impl Node {
         self.causes = causes;
     }
 
+    /// Whether the node would not act on an assignment, because its engine is silent or its agent is
+    /// refused. It keeps its tasks, and gets no new ones.
+    #[must_use]
+    pub fn is_unresponsive(&self) -> bool {
+        self.api.description.engine.unresponsive || self.causes.is_refused
+    }
+
     /// The address of the host that registered last.
     #[must_use]
     pub fn host_address(&self) -> HostAddress {

@@ -158,7 +158,7 @@ fn classify_working(planning: &PlanningPass<'_>, owner: &Service, task: &Task) -
 }
 
 fn reports_health(node: &Node) -> bool {
-    node.api.status.state == NodeState::Ready && !node.api.description.engine.unresponsive
+    node.api.status.state == NodeState::Ready && !node.is_unresponsive()
 }
 
 /// A sidecar that fails outside an update, such as a log shipper, costs no member.
