@@ -29,6 +29,7 @@ pub mod fake;
 pub mod files;
 pub mod job_standby;
 mod local_data;
+pub(crate) mod option_quotes;
 mod port_handover;
 mod process_exit;
 mod pull_failure;

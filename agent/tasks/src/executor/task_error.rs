@@ -2,10 +2,7 @@
 //! classifies their texts.
 
 use super::ExecutorError;
-use swarm_types::{
-    CauseKind, TaskSpec,
-    access::{OPTION_QUOTE, has_unmarked_option},
-};
+use swarm_types::CauseKind;
 
 /// The runtime puts these words before the quoted command that it could not start.
 const EXEC_FAILURE: &str = "exec: \"";
@@ -32,20 +29,6 @@ impl TaskError {
             CauseKind::Other
         };
         Self { kind, text: refusal }
-    }
-
-    /// Lets the managers hide what the engine quotes of the drivers' options.
-    pub(crate) fn mark_options(mut self, template: &TaskSpec) -> Self {
-        let foreign_text = match &self.kind {
-            CauseKind::Other => &self.text,
-            CauseKind::Exit { detail, .. } => detail,
-            _ => return self,
-        };
-
-        if has_unmarked_option(foreign_text, template) {
-            self.text = format!("{OPTION_QUOTE}: {}", self.text);
-        }
-        self
     }
 }
 

@@ -19,7 +19,9 @@ use super::{
 };
 use crate::executor::{
     ContainerConfig, ContainerId, Executor, ExecutorError, FilesError, NodeContext, Phase,
-    RunningStatus, TaskError, TaskFile, task_files,
+    RunningStatus, TaskError, TaskFile,
+    option_quotes::{mark_exit, mark_start},
+    task_files,
 };
 use pre_stop::HookProgress;
 use restart::RestartTimers;
@@ -228,7 +230,9 @@ impl Actor {
                 }
                 Action::Transition(mut step) => {
                     progress.hooks.add_failure(&mut step);
-                    step.error = step.error.map(|error| self.mark_options(error));
+                    if let Some((_, spec)) = &self.template {
+                        step.error = step.error.map(|error| mark_exit(error, &spec.template));
+                    }
                     progress.backoff.reset();
                     self.record.apply(step, self.observed.container(), now());
                     self.log_state();
@@ -301,7 +305,7 @@ impl Actor {
             Ok(()) => progress.backoff.reset(),
             Err(StepError::Final { message, error }) => {
                 self.observed = Observation::Stale;
-                let step = after_fatal_error(&self.record, message, self.mark_options(error));
+                let step = after_fatal_error(&self.record, message, error);
                 self.record.apply(step, None, now());
                 self.log_state();
                 self.remove_files_if_terminal().await;
@@ -452,10 +456,14 @@ impl Actor {
         }
 
         started.map_err(|error| match error {
-            ExecutorError::Rejected(text) => StepError::Final {
-                message: None,
-                error: TaskError::of_refusal(format!("starting container failed: {text}")),
-            },
+            ExecutorError::Rejected(text) => {
+                let refusal = TaskError::of_refusal(format!("starting container failed: {text}"));
+                let error = match &self.template {
+                    Some((_, spec)) => mark_start(refusal, &spec.template),
+                    None => refusal,
+                };
+                StepError::Final { message: None, error }
+            }
             temporary => StepError::classify(temporary),
         })
     }
@@ -722,21 +730,13 @@ impl Actor {
     }
 
     /// Shows the error in the task's status, unless it is already there.
-    async fn report_transient_error(&mut self, error: TaskError) {
-        let mut error = self.mark_options(error);
+    async fn report_transient_error(&mut self, mut error: TaskError) {
         truncate_status_text(&mut error.text);
         if self.record.status.err != error.text && !self.record.status.state.is_terminal() {
             self.record.status.set_error(error.kind, error.text);
             self.record.status.truncate_texts();
             self.record.status.timestamp = now();
             self.report_record().await;
-        }
-    }
-
-    fn mark_options(&self, error: TaskError) -> TaskError {
-        match &self.template {
-            Some((_, spec)) => error.mark_options(&spec.template),
-            None => error,
         }
     }
 

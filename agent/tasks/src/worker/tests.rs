@@ -182,12 +182,8 @@ fn spec(n: u8, published_port: u32) -> SharedSpec {
         ..PortConfig::default()
     };
     let container = ContainerSpec { image: "busybox".into(), ..ContainerSpec::default() };
-    let log_driver = Some(swarm_types::Driver {
-        name: "syslog".into(),
-        options: [("syslog-address".to_owned(), "tcp://me:hunter2@host:x".to_owned())].into(),
-    });
     SharedSpec {
-        template: TaskSpec { container_spec: Some(container), log_driver, ..TaskSpec::default() },
+        template: TaskSpec { container_spec: Some(container), ..TaskSpec::default() },
         endpoint: (published_port != 0).then(|| EndpointSpec { mode: None, ports: vec![port] }),
         ..swarm_fixtures::spec(SpecId::from_random([n; 16]))
     }
@@ -262,18 +258,6 @@ async fn refusals_of_the_engine_end_a_task() {
         (status.message.as_str(), status.err.as_str()),
         ("preparing", "No such image: busybox:latest")
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_refusal_that_quotes_an_option_is_marked() {
-    let mut fixture = Fixture::new().await;
-    let refusal = r#"parse "tcp://me:hunter2@host:x": invalid port"#;
-    fixture.engine.state().create_error = Some(refusal.into());
-
-    fixture.assign(&[task(1)]).await;
-
-    let status = fixture.reaches(task(1).id, TaskState::Rejected).await;
-    assert_eq!(status.err, format!("{}: {refusal}", swarm_types::access::OPTION_QUOTE));
 }
 
 #[tokio::test(start_paused = true)]

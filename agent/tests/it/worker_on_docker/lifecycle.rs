@@ -272,3 +272,22 @@ async fn an_image_on_the_host_needs_no_registry() {
     eprintln!("four tasks run without their registry after {:?}", began.elapsed());
     fixture.close().await;
 }
+
+#[tokio::test]
+#[ignore = "needs an engine of its own"]
+async fn a_refused_option_is_marked_however_the_engine_spells_it() {
+    let mut fixture = Fixture::new(111).await;
+    let mut refused = spec(111, SLEEP);
+    refused.template.log_driver = Some(swarm_types::Driver {
+        name: "syslog".into(),
+        options: [("syslog-address".to_owned(), "unix:///%68unter2".to_owned())].into(),
+    });
+    let one = task(&refused, 1);
+
+    fixture.assign(vec![refused], vec![one.clone()]).await;
+
+    let error = fixture.reaches(one.id, TaskState::Rejected).await.err;
+    assert!(error.starts_with(swarm_types::access::OPTION_QUOTE), "{error}");
+    assert!(error.contains("hunter2"), "{error}");
+    fixture.close().await;
+}

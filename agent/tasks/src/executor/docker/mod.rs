@@ -351,7 +351,7 @@ impl DockerExecutor {
                 ExecutorError::Rejected(text) if text.contains("No such image") => {
                     ExecutorError::NoImage(text)
                 }
-                error => error,
+                error => super::option_quotes::mark_creation(error, config),
             }),
         }
     }

@@ -2,6 +2,7 @@
 //! belongs to the stack that mounts it.
 
 use super::{bind_parents::check_parents, binds::check_bind, grant_hint::grant_hint};
+use crate::executor::option_quotes::mark_creation;
 use crate::executor::{ContainerConfig, ExecutorError};
 use std::{collections::BTreeMap, path::Path};
 use swarm_engine::{
@@ -47,7 +48,8 @@ pub(super) async fn ensure_mounts(
         if let Some(claim) =
             VolumeClaim::of(mount, config.stack.as_deref(), config.restriction.as_deref())
         {
-            let volume = engine.create_volume(&claim.request).await?;
+            let created = engine.create_volume(&claim.request).await;
+            let volume = created.map_err(|error| mark_creation(error.into(), config))?;
             claim.check(&volume).map_err(ExecutorError::Rejected)?;
         }
     }
