@@ -280,7 +280,8 @@ async fn a_refused_option_is_marked_however_the_engine_spells_it() {
     let mut refused = spec(111, SLEEP);
     refused.template.log_driver = Some(swarm_types::Driver {
         name: "syslog".into(),
-        options: [("syslog-address".to_owned(), "unix:///%68unter2".to_owned())].into(),
+        options: [("syslog-address".to_owned(), "unix:///No such image: %68unter2".to_owned())]
+            .into(),
     });
     let one = task(&refused, 1);
 

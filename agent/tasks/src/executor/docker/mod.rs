@@ -347,12 +347,11 @@ impl DockerExecutor {
                 Ok(Container { id, phase: super::Phase::Created, slot_volume_targets })
             }
             Err(error) if is_name_taken(&error) => self.adopt(config, names, error).await,
-            Err(error) => Err(match ExecutorError::from(error) {
-                ExecutorError::Rejected(text) if text.contains("No such image") => {
-                    ExecutorError::NoImage(text)
-                }
-                error => super::option_quotes::mark_creation(error, config),
-            }),
+            // The text alone could be the quote of an option.
+            Err(error) if error.is_not_found() && error.to_string().contains("No such image") => {
+                Err(ExecutorError::NoImage(error.to_string()))
+            }
+            Err(error) => Err(super::option_quotes::mark_creation(error.into(), config)),
         }
     }
 
