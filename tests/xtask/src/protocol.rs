@@ -149,6 +149,7 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
         .filter_map(|token| string_literal(token))
         .filter(|path| path.starts_with('/') && path.len() > 1)
         .collect();
+
     let mut violations =
         Vec::from_iter(paths.is_empty().then(|| format!("{PATHS_FILE} declares no path")));
     for file in files {
@@ -163,6 +164,7 @@ pub(crate) fn check(files: &[RustFile]) -> Vec<String> {
             }
         }
     }
+
     violations.extend(check_error_texts(files));
     violations
 }

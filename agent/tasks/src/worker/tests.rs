@@ -379,6 +379,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         fixture.reaches(task(1).id, TaskState::Running).await;
         fixture.reaches(task(2).id, TaskState::Running).await;
         fixture.reaches(task(3).id, TaskState::Ready).await;
+
         fixture.restart(keep_records).await;
         fixture.engine.take_operations();
         if keep_records {
@@ -386,6 +387,7 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
             fixture.settle().await;
             assert_eq!(fixture.worker.generation(), Generation::of(1));
         }
+
         let recorded = |task: AssignedTask, recorded_state| AssignedTask { recorded_state, ..task };
         fixture
             .assign(&[
@@ -397,12 +399,14 @@ async fn a_restarted_agent_adopts_with_and_without_its_records() {
         for n in 1..=3 {
             fixture.reaches(task(n).id, TaskState::Running).await;
         }
+
         assert_eq!(
             verbs(&fixture.engine.take_operations()),
             ["start"],
             "only the prepared task is started"
         );
         assert_eq!(fixture.engine.state().containers.len(), 3);
+
         fixture.engine.exit(task(1).id, 1, String::new());
         fixture.reaches(task(1).id, TaskState::Failed).await;
     }

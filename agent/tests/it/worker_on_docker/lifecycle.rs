@@ -47,6 +47,7 @@ async fn exits_and_kills_have_dockers_texts() {
     let long = spec(104, SLEEP);
     let tasks = [task(&zero, 1), task(&three, 2), task(&long, 3), task(&long, 4)];
     fixture.assign(vec![zero, three, long], tasks.to_vec()).await;
+
     assert_eq!(fixture.reaches(tasks[0].id, TaskState::Complete).await.message, "finished");
     let failed = fixture.reaches(tasks[1].id, TaskState::Failed).await;
     assert_eq!(
@@ -54,6 +55,7 @@ async fn exits_and_kills_have_dockers_texts() {
         ("started", "task: non-zero exit (3)")
     );
     assert_eq!(failed.container_status.expect("the status has a container").exit_code, 3);
+
     for (n, remove) in [(2, false), (3, true)] {
         let running = fixture.reaches(tasks[n].id, TaskState::Running).await;
         let id = running.container_status.expect("the status has a container").container_id;
@@ -66,6 +68,7 @@ async fn exits_and_kills_have_dockers_texts() {
         let failed = fixture.reaches(tasks[n].id, TaskState::Failed).await;
         assert_eq!(failed.err, "task: non-zero exit (137)");
     }
+
     fixture.close().await;
 }
 

@@ -241,6 +241,7 @@ mod tests {
         const NAMESPACE: &str = "com.docker.stack.namespace";
         let grants = Grants([Grant::new(GrantKind::Volume, "shop_granted")].into());
         let shop = Restriction { stack: "shop".into(), grants, ..Restriction::default() };
+
         for (stack, name, (key, owner), has_options, is_allowed) in [
             ("shop", "shop_db", (LABEL_VOLUME_OWNER, "shop"), false, true),
             ("shop", "shop_db", (NAMESPACE, "shop"), false, true),
@@ -261,6 +262,7 @@ mod tests {
                 options,
                 ..Volume::default()
             };
+
             let claim = VolumeClaim::of(&mount, Some(stack), (stack == "shop").then_some(&shop));
             assert_eq!(
                 claim.is_none_or(|claim| claim.check(&volume).is_ok()),
