@@ -25,9 +25,8 @@ pub(super) fn mark_creation(error: ExecutorError, config: &ContainerConfig) -> E
 /// Takes the error of a start. Only a volume plugin then fails without the engine's own mark.
 pub(crate) fn mark_start(error: TaskError, template: &TaskSpec) -> TaskError {
     let mounts = template.container_spec.as_ref().map_or(&[][..], |container| &container.mounts);
-    let is_plugin = |driver: &Driver| !matches!(driver.name.as_str(), "" | "local");
-    let has_plugin_options =
-        list_volume_drivers(mounts).any(|driver| is_plugin(driver) && !driver.options.is_empty());
+    let has_plugin_options = list_volume_drivers(mounts)
+        .any(|driver| driver.is_volume_plugin() && !driver.options.is_empty());
 
     if has_plugin_options { TaskError { text: mark(error.text), ..error } } else { error }
 }

@@ -53,7 +53,7 @@ impl Storage {
             return None;
         }
 
-        let has_plugin = driver.is_some_and(|driver| !matches!(&*driver.name, "" | "local"));
+        let has_plugin = driver.is_some_and(crate::Driver::is_volume_plugin);
         match kind {
             MountType::Bind if source.ends_with(".sock") => None,
             // A host mounts removable disks here, unlike in the rest of `/run`.

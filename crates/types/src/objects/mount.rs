@@ -109,3 +109,11 @@ pub struct Driver {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
 }
+
+impl Driver {
+    /// Whether the driver of a volume is another one than the engine's own.
+    #[must_use]
+    pub fn is_volume_plugin(&self) -> bool {
+        !matches!(self.name.as_str(), "" | "local")
+    }
+}
