@@ -25,9 +25,6 @@ const FOREIGN_PHRASES: &[&str] = &[
     "No space left on device",   // sled
     "Disk quota exceeded",       // sled
     "os error 28",               // sled
-    // dockerd, before it quotes the options of a driver
-    "failed to mount local volume",
-    "failed to initialize logging driver",
     // dockerd, for a network plugin of global scope
     "cannot downgrade network scope",
     // dockerd in swarm mode, which the CLI also talks to

@@ -6,10 +6,7 @@
 //! request decides about the mark, and a search for the value would not do.
 
 use super::{ContainerConfig, ExecutorError, TaskError};
-use swarm_types::{
-    CauseKind, Driver, Mount, TaskSpec,
-    access::{LOG_DRIVER_FAILURE, OPTION_QUOTE, VOLUME_MOUNT_FAILURE},
-};
+use swarm_types::{CauseKind, Driver, Mount, TaskSpec, access::OPTION_QUOTE};
 
 /// Takes the response to the creation of a container or of its volume, which checks all options.
 pub(super) fn mark_creation(error: ExecutorError, config: &ContainerConfig) -> ExecutorError {
@@ -17,18 +14,19 @@ pub(super) fn mark_creation(error: ExecutorError, config: &ContainerConfig) -> E
     let has_options = drivers.any(|driver| !driver.options.is_empty());
 
     match error {
-        ExecutorError::Rejected(text) if has_options => ExecutorError::Rejected(mark(text)),
+        ExecutorError::Rejected(text) if has_options => ExecutorError::Rejected(mark(&text)),
         error => error,
     }
 }
 
-/// Takes the error of a start. Only a volume plugin then fails without the engine's own mark.
+/// Takes the error of a start. A log driver and a local volume then fail with fixed words of the
+/// engine, which the managers know. A volume plugin has its own.
 pub(crate) fn mark_start(error: TaskError, template: &TaskSpec) -> TaskError {
     let mounts = template.container_spec.as_ref().map_or(&[][..], |container| &container.mounts);
     let has_plugin_options = list_volume_drivers(mounts)
         .any(|driver| driver.is_volume_plugin() && !driver.options.is_empty());
 
-    if has_plugin_options { TaskError { text: mark(error.text), ..error } } else { error }
+    if has_plugin_options { TaskError { text: mark(&error.text), ..error } } else { error }
 }
 
 /// Takes any error that ends a task. The engine keeps the error of a start with the container, and
@@ -44,10 +42,8 @@ fn list_volume_drivers(mounts: &[Mount]) -> impl Iterator<Item = &Driver> {
     mounts.iter().filter_map(|mount| mount.volume_options.as_ref()?.driver_config.as_ref())
 }
 
-fn mark(text: String) -> String {
-    let has_mark = text.contains(VOLUME_MOUNT_FAILURE) || text.contains(LOG_DRIVER_FAILURE);
-
-    if has_mark { text } else { format!("{OPTION_QUOTE}: {text}") }
+fn mark(text: &str) -> String {
+    format!("{OPTION_QUOTE}: {text}")
 }
 
 #[cfg(test)]

@@ -281,10 +281,10 @@ async fn an_image_on_the_host_needs_no_registry() {
 async fn a_refused_option_is_marked_however_the_engine_spells_it() {
     let mut fixture = Fixture::new(111).await;
     let mut refused = spec(111, SLEEP);
+    let address = "unix:///No such image: %68unter2 failed to mount local volume";
     refused.template.log_driver = Some(swarm_types::Driver {
         name: "syslog".into(),
-        options: [("syslog-address".to_owned(), "unix:///No such image: %68unter2".to_owned())]
-            .into(),
+        options: [("syslog-address".to_owned(), address.to_owned())].into(),
     });
     let one = task(&refused, 1);
 

@@ -9,7 +9,7 @@ mod sso;
 mod user;
 
 pub use audit::{AuditRecord, Verdict};
-pub use option_quotes::{LOG_DRIVER_FAILURE, OPTION_QUOTE, VOLUME_MOUNT_FAILURE};
+pub use option_quotes::OPTION_QUOTE;
 pub use policy::*;
 pub use scope::{LABEL_VOLUME_OWNER, MountScope, PauseScope, PlainVolumes};
 pub use sso::*;

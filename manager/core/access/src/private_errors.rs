@@ -4,7 +4,7 @@
 //! text also becomes part of the messages of an update and of a deployment. The mask therefore
 //! works on the words, wherever they stand.
 
-use swarm_types::access::{LOG_DRIVER_FAILURE, OPTION_QUOTE, Right, Rights, VOLUME_MOUNT_FAILURE};
+use swarm_types::access::{OPTION_QUOTE, Right, Rights};
 
 /// After these words, the error of a task or a backup quotes a value that needs the right.
 /// They are those of the agent, the engine and the runtime.
@@ -13,8 +13,8 @@ const QUOTING_ERRORS: [(&str, Right); 9] = [
     ("expanding env", Right::Env),
     ("expanding volume driver option", Right::Env),
     (OPTION_QUOTE, Right::Env),
-    (VOLUME_MOUNT_FAILURE, Right::Env),
-    (LOG_DRIVER_FAILURE, Right::Env),
+    ("failed to mount local volume", Right::Env),
+    ("failed to initialize logging driver", Right::Env),
     ("expanding config", Right::Configs),
     ("expanding secret", Right::Exec),
     ("the dump command exited with", Right::Logs),
