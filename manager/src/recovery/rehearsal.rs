@@ -112,7 +112,7 @@ fn shares_resources(state: &State, template: &TaskSpec) -> bool {
         .filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
 
     // A plugin may detach a disk from the original even for a reader.
-    mounts.any(|mount| Storage::of(mount) == Some(Storage::Network))
+    mounts.any(|mount| matches!(Storage::of(mount), Some(Storage::Network | Storage::Plugin)))
         || networks.any(|network| {
             network.spec.is_node_local()
                 && !matches!(&*network.spec.driver_configuration.name, "bridge" | "host")

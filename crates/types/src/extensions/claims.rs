@@ -6,7 +6,8 @@
 
 use crate::{
     Labels, Mount, MountType, ServiceSpec, TaskSpec, Timestamp,
-    volumes::{VolumeWriters, writers_label},
+    members::MemberSettings,
+    volumes::{VolumeWriters, sticky_label, writers_label},
 };
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -21,12 +22,39 @@ const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "gluste
 /// A bind below these paths holds sockets or settings that each host has.
 const SYSTEM_PATHS: [&str; 6] =
     ["/run", "/var/run", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
+/// Monitors bind these paths to see their host. A path below one may be an application's.
+const HOST_PATHS: [&str; 13] = [
+    "/",
+    "/etc/group",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/passwd",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs",
+    "/tmp",
+    "/var/lib/docker",
+    "/var/lib/docker/volumes",
+    "/var/log",
+];
+/// All files below these paths are those of the system or of the engine.
+const HOST_TREES: [&str; 6] = [
+    "/boot",
+    "/lib/modules",
+    "/usr/lib/modules",
+    "/usr/share/zoneinfo",
+    "/var/lib/docker/containers",
+    "/var/log/journal",
+];
 
 /// Where the files of a mount are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Storage {
     /// A named volume of one node.
     Volume,
+    /// A named volume of a plugin. Only its node knows whether other nodes reach the same files.
+    Plugin,
     /// A path of one node.
     Bind,
     /// A volume without a name. It ends with its task, unless its slot keeps it.
@@ -61,8 +89,8 @@ impl Storage {
             MountType::Bind if SYSTEM_PATHS.into_iter().any(is_below) => None,
             MountType::Bind if is_below("/dev") => Some(Self::Device),
             MountType::Bind => Some(Self::Bind),
-            // Each driver other than `local` counts as storage that every node reaches.
-            MountType::Volume if has_plugin => Some(Self::Network),
+            MountType::Volume if has_plugin && source.is_empty() => Some(Self::Network),
+            MountType::Volume if has_plugin => Some(Self::Plugin),
             MountType::Volume if NETWORK_TYPES.contains(&file_system) => Some(Self::Network),
             MountType::Volume if source.is_empty() => Some(Self::Anonymous),
             MountType::Volume => Some(Self::Volume),
@@ -133,10 +161,33 @@ impl<'a> DataClaim<'a> {
     #[must_use]
     pub fn has_home(self) -> bool {
         match self.storage {
-            Storage::Volume => true,
+            Storage::Volume | Storage::Plugin => true,
             Storage::Bind => self.writes(),
             Storage::Anonymous | Storage::Device | Storage::Network => false,
         }
+    }
+
+    /// Whether the name gives each slot its own data, as `data-{{.Task.Slot}}` does.
+    #[must_use]
+    pub fn is_per_slot(self) -> bool {
+        self.source().contains(".Task.Slot")
+    }
+
+    /// Whether the specs alone make a slot wait for the files of this mount. `mounting` has the
+    /// mount. `owner` is the same spec, or the primary of that sidecar.
+    #[must_use]
+    pub fn belongs_to_slot(self, mounting: &ServiceSpec, owner: &ServiceSpec) -> bool {
+        let accepts_loss =
+            [mounting, owner].iter().any(|spec| sticky_label(&spec.labels) == Some(false));
+        if accepts_loss || owner.mode.is_global() || !self.has_home() || is_host_path(self.source())
+        {
+            return false;
+        }
+
+        // Each member has files of its own, and the label for writers keeps all slots on one copy.
+        let is_labelled = MemberSettings::from_labels(&owner.labels).has_members()
+            || writers_label(&owner.labels).is_some();
+        concurrent_slots(owner) <= 1 || self.is_per_slot() || is_labelled
     }
 
     /// Returns the name of the data's record: that of a volume, or the path of a bind. It may be a
@@ -171,6 +222,26 @@ impl<'a> DataClaim<'a> {
     }
 }
 
+/// Returns how many slots of a service that is not global run at a time.
+#[must_use]
+pub fn concurrent_slots(spec: &ServiceSpec) -> u64 {
+    let of_service = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+    let of_job = spec.mode.replicated_job.as_ref().and_then(|job| job.max_concurrent);
+    of_service.or(of_job).unwrap_or(1)
+}
+
+/// Returns the mounts for whose files the slots of a service wait although no label makes it
+/// sticky.
+#[must_use]
+pub fn default_waits(spec: &ServiceSpec) -> Vec<&Mount> {
+    if sticky_label(&spec.labels).is_some() {
+        return Vec::new();
+    }
+
+    let awaited = DataClaim::of_spec(spec).filter(|claim| claim.belongs_to_slot(spec, spec));
+    awaited.map(|claim| claim.mount).collect()
+}
+
 /// Returns the paths in [`SHARED_LABEL`] or [`DISPOSABLE_LABEL`].
 pub fn declared_targets<'a>(
     labels: &'a Labels,
@@ -187,6 +258,14 @@ pub fn declared_targets<'a>(
 #[must_use]
 pub fn is_bind_path(name: &str) -> bool {
     name.starts_with('/')
+}
+
+/// Whether a new host has its own files at the path of this bind.
+#[must_use]
+pub fn is_host_path(source: &str) -> bool {
+    let path = Path::new(source);
+    HOST_PATHS.iter().any(|known| path == Path::new(known))
+        || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// Returns the path of the host that these options of a local volume bind.

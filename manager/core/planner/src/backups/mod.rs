@@ -35,7 +35,7 @@ mod coverage;
 mod deletions;
 mod expiry;
 mod members;
-pub(crate) mod needs;
+mod needs;
 mod ownership;
 mod pace;
 mod pauses;

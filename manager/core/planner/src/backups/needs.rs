@@ -15,35 +15,9 @@ use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
     ImageSharing, Labels, Mount, MountType,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declared_targets},
+    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declared_targets, is_host_path},
     validate::ImageReference,
 };
-
-/// Monitors bind these paths to see their host. A path below one may be an application's.
-const HOST_PATHS: [&str; 13] = [
-    "/",
-    "/etc/group",
-    "/etc/hostname",
-    "/etc/hosts",
-    "/etc/machine-id",
-    "/etc/os-release",
-    "/etc/passwd",
-    "/etc/resolv.conf",
-    "/etc/ssl/certs",
-    "/tmp",
-    "/var/lib/docker",
-    "/var/lib/docker/volumes",
-    "/var/log",
-];
-/// All files below these paths are those of the system or of the engine.
-const HOST_TREES: [&str; 6] = [
-    "/boot",
-    "/lib/modules",
-    "/usr/lib/modules",
-    "/usr/share/zoneinfo",
-    "/var/lib/docker/containers",
-    "/var/log/journal",
-];
 
 /// Why a restore does not bring a mount, an image or a node back. The text has the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -155,7 +129,7 @@ impl MountNeed<'_> {
             // No label gives these cases a backup.
             None if mount.kind != MountType::Bind => Gap(CoverageGap::MountType),
             None | Some(Storage::Device) => Gap(CoverageGap::Host),
-            Some(Storage::Network) => Gap(CoverageGap::Network),
+            Some(Storage::Network | Storage::Plugin) => Gap(CoverageGap::Network),
             Some(Storage::Anonymous) => Gap(CoverageGap::Anonymous),
             _ if !self.has_name => Gap(CoverageGap::Template),
             _ if self.is_exempt => Gap(CoverageGap::Network),
@@ -195,13 +169,6 @@ pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
 
 fn declares(labels: &Labels, label: &str, mount: &Mount) -> bool {
     declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
-}
-
-/// Whether a new host has its own files at the path of this bind.
-pub(crate) fn is_host_path(source: &str) -> bool {
-    let path = Path::new(source);
-    HOST_PATHS.iter().any(|known| path == Path::new(known))
-        || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// The image of a service that the backups lack.

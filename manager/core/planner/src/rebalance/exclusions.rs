@@ -87,7 +87,9 @@ fn describe_claim(state: &State, service: &Service, replicas: u64) -> Option<Str
             Some(format!("mounts the path {} of its node", claim.source()))
         }
         Storage::Anonymous => Some(format!("has a local volume at {}", claim.mount.target)),
-        Storage::Volume => Some(format!("has the local volume {}", claim.source())),
+        Storage::Volume | Storage::Plugin => {
+            Some(format!("has the local volume {}", claim.source()))
+        }
         Storage::Network if claim.has_single_writer(replicas) => {
             Some("has a volume that must not get a second writer".to_owned())
         }

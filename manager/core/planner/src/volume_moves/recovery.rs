@@ -11,7 +11,7 @@ use super::{
     start_order::release_members,
 };
 use crate::{
-    backups::{is_excluded, needs::is_host_path},
+    backups::is_excluded,
     predicates::{is_node_gone, is_ready},
     volumes::{
         commands::VolumeError, members::MemberVolume, missing_data::format_restore_command,
@@ -21,7 +21,9 @@ use crate::{
 use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_state::{Change, CopyRecovery, CopyState, RestoreKind, State, VolumeCopy, VolumeMove};
 use swarm_types::{
-    IdSource, NodeId, NodeState, Timestamp, claims::CopyCondition, volumes::MovePhase,
+    IdSource, NodeId, NodeState, Timestamp,
+    claims::{CopyCondition, is_host_path},
+    volumes::MovePhase,
 };
 
 /// Each restore has a process on the leader. The rest of the limit of moves stays with the

@@ -72,7 +72,7 @@ fn is_single_network_writer(state: &State, primary: &Service, task: &Task) -> bo
     let own_claims = own_template.flat_map(|spec| DataClaim::of_template(&spec.template, labels));
     let declared = group_claims(state, primary)
         .chain(own_claims)
-        .filter(|claim| claim.storage == Storage::Network);
+        .filter(|claim| matches!(claim.storage, Storage::Network | Storage::Plugin));
 
     // Only the node sees that the bind `/mnt/nas` is on NFS.
     let hidden = slot_claims(state, task.spec, task.slot).filter(|(name, claim)| {
