@@ -35,7 +35,9 @@ use swarm_planner::{
     rollbacks::rollback_versions,
     sidecars::{SidecarError, check_sidecar_pairs},
     unfinished_updates::{carry_over_update, list_fallbacks},
-    volumes::{SharedCopyError, check_shared_copies, track_writers},
+    volumes::{
+        SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers, track_writers,
+    },
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
@@ -136,6 +138,11 @@ impl StatefulSteps for CreateService {
         ResolvedCreation { spec, .. }: &Self::Resolved,
     ) -> ApiResult<Vec<Guard>> {
         check_labels(spec, None)?;
+        // The steps of a rollback must not fail halfway.
+        if !matches!(self.step, Some(StackStep::Restore(..))) {
+            check_sole_writers(state, None, spec).map_err(ApiError::failed_precondition)?;
+        }
+
         autoscale::check_spec(spec, None).map_err(ApiError::Autoscale)?;
         check_dependencies(state, spec, None)
     }
@@ -582,6 +589,12 @@ pub fn check_rollback_writers(state: &State, spec: &ServiceSpec) -> ApiResult<()
         Err(error @ SharedCopyError::Members { .. }) => Err(ApiError::failed_precondition(error)),
         // Plain replicas have shared the copy until now, and an urgent rollback must not wait.
         Err(SharedCopyError::Replicas { .. }) | Ok(()) => Ok(()),
+        // One replica has filled the data since the revision that had several.
+        Err(error @ SharedCopyError::SecondWriter(SecondWriterError::Replicas { .. })) => {
+            Err(ApiError::failed_precondition(error))
+        }
+        // The revision has had that order, or has written beside that service.
+        Err(SharedCopyError::SecondWriter(_)) => Ok(()),
     }
 }
 

@@ -636,7 +636,7 @@ impl Planner {
     }
 
     /// A pending task may wait for the record. An assigned task must record a copy again that the
-    /// operator has dropped.
+    /// operator has dropped. It may stop for a successor on another node once its copy is empty.
     fn observe_volume(&mut self, old: Option<&Object>, new: Option<&Object>, state: &State) {
         self.loads.set_changed();
 
@@ -650,11 +650,14 @@ impl Planner {
         }
 
         let Some(Object::Volume(old)) = old else { return };
-        let is_dropped = |node: &&NodeId| match new {
-            Some(Object::Volume(new)) => !new.copies.contains_key(node),
+        let is_changed = |node: &&NodeId| match new {
+            Some(Object::Volume(new)) => new
+                .copies
+                .get(node)
+                .is_none_or(|copy| copy.has_no_files() != old.copies[node].has_no_files()),
             _ => true,
         };
-        for task in old.copies.keys().filter(is_dropped).flat_map(|node| state.tasks_of_node(*node))
+        for task in old.copies.keys().filter(is_changed).flat_map(|node| state.tasks_of_node(*node))
         {
             if let Some(service) = task.service_id {
                 self.dirty_set.mark_slot(service, SlotKey::of(task));

@@ -66,6 +66,9 @@ pub struct VolumeCopy {
     pub recorded_at: Timestamp,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub condition: CopyCondition,
+    /// Whether the last check of its node has found no files, mounted or not.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_blank: bool,
     /// Stays until the slot returns or the operator settles it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_by: Option<Departure>,
@@ -312,6 +315,7 @@ impl VolumeCopy {
             slots: BTreeMap::new(),
             recorded_at: now,
             condition: CopyCondition::Unchecked,
+            is_blank: false,
             left_by: None,
             recovery: None,
             held_snapshot_time: None,
@@ -328,6 +332,16 @@ impl VolumeCopy {
         })
     }
 
+    /// Whether its node has last reported that the copy exists and has no files.
+    #[must_use]
+    pub fn has_no_files(&self) -> bool {
+        match self.condition {
+            CopyCondition::Empty => true,
+            CopyCondition::Present => self.is_blank,
+            _ => false,
+        }
+    }
+
     /// Returns the word with which the lists mark a copy that needs the operator.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
@@ -338,6 +352,7 @@ impl VolumeCopy {
             CopyCondition::Lost => Some("lost"),
             CopyCondition::Superseded(_) => Some("outdated"),
             CopyCondition::Empty | CopyCondition::Exempt => None,
+            CopyCondition::Present if self.is_blank => None,
             CopyCondition::Unchecked | CopyCondition::Present => {
                 self.left_by.as_ref().map(|_| "left behind")
             }

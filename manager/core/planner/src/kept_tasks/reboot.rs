@@ -13,7 +13,7 @@ use crate::{
     },
     service_status::replicas,
     specs::template::Templates,
-    volumes::mounts::{is_sticky, slot_data},
+    volumes::records::VolumeRecords,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Node, Service, State, Task};
@@ -89,9 +89,8 @@ fn should_keep(state: &State, templates: &Templates, task: &Task, node: &Node) -
     }
 
     // One of several replicas moves, unless its successor could only wait for this node.
-    let has_sticky_data =
-        is_sticky(state, spec) && !slot_data(state, task.spec, task.slot).is_empty();
-    has_sticky_data || state.nodes().all(|other| other.id() == node.id() || !template.fits(other))
+    let awaits_data = VolumeRecords::new(state).may_await_data(service, task);
+    awaits_data || state.nodes().all(|other| other.id() == node.id() || !template.fits(other))
 }
 
 /// Does not ask for the role of a task, because that may change until its host shuts down.

@@ -118,9 +118,19 @@ fn settle_binding(
         binding => binding,
     };
 
+    // The task would leave an empty copy that its predecessor may still fill.
+    if let Binding::New { .. } = binding
+        && task.node_id.is_none()
+        && let Some((node, volume)) = pass.volumes.find_unsettled_copy(task)
+        && request.check(node, pass.loads).is_err()
+    {
+        let host = pass.state.hostname(node);
+        return Binding::Blocked(VolumeObstacle::Predecessor { volume, host });
+    }
+
     let starts_at_once = task.desired_state > TaskState::Ready;
     if starts_at_once
-        && let Some(node) = task.node_id.or(binding.home())
+        && let Some(node) = task.node_id.or(binding.first_choice())
         && pass.state.node(node).is_some_and(|node| is_ready(node))
         && let Some(obstacle) = pass.find_former_writer(task, node)
     {

@@ -3,11 +3,14 @@
 //! For example, `db.1` has the sticky volume `data` on n1, so its next task runs only there. A new
 //! `db.2` gets a copy of its own on any other node. A job that mounts `data` joins a copy.
 
+mod by_files;
+
 use super::{
     members::MemberVolume,
     missing_data::{
         advise_restore, backup_of, find_blocking_restore, find_missing_data, find_restored_mount,
     },
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
@@ -29,7 +32,7 @@ use swarm_types::{
     causes::Filter,
     claims::{CopyCondition, is_bind_path},
     members::MemberSettings,
-    volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
+    volumes::{MovePhase, STICKY_LABEL, VolumeWriters, sticky_label, writers_label},
 };
 
 /// An error names at most this many nodes.
@@ -42,18 +45,18 @@ pub(crate) enum Binding {
     /// A volume has no record. The leader first asks the nodes, because the operator may have
     /// filled it.
     Search,
-    /// The slot has no data yet.
+    /// The slot has no files yet.
     New {
         excluded: BTreeSet<NodeId>,
-        /// Has other data that a service needs together with that of the slot.
+        /// Has the slot's empty copy, or other data that a service needs together with it.
         preferred: Option<NodeId>,
     },
-    /// The data is not sticky. The task leaves its node only if that cannot run it.
+    /// Any copy will do. The task leaves its node only if that cannot run it.
     Home {
         node: NodeId,
         volume: String,
     },
-    /// The data is sticky. The task waits for this node.
+    /// The task waits for this node.
     Node {
         node: NodeId,
         volume: String,
@@ -68,6 +71,11 @@ impl Binding {
         } else {
             None
         }
+    }
+
+    /// Returns the node that the task takes if that can run it.
+    pub(crate) fn first_choice(&self) -> Option<NodeId> {
+        if let Self::New { preferred, .. } = self { *preferred } else { self.home() }
     }
 
     pub(crate) fn allows(&self, candidate: NodeId) -> bool {
@@ -306,6 +314,13 @@ impl VolumeRecords<'_> {
             format!("give up the data with `swarm volume forget {on}`")
         };
 
+        // The label does not free the data of a move, or that of a service with the label `true`.
+        let forget = if self.has_sticky_user(name, node) {
+            forget
+        } else {
+            format!("{forget} (a service with the label {STICKY_LABEL}=false would not wait)")
+        };
+
         let Some(node) = self.state.node(node) else {
             return format!(
                 "volume {name} is on node {host}, which was removed: \
@@ -336,6 +351,14 @@ impl VolumeRecords<'_> {
             _ => format!("cannot run the task ({failure}): change the service, or {moving}"),
         };
         format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)
+    }
+
+    fn has_sticky_user(&self, name: &str, node: NodeId) -> bool {
+        let Some(volume) = self.get(name) else { return false };
+        let listed = volume.copies.get(&node).into_iter().flat_map(|copy| copy.slots.keys());
+
+        let mut users = listed.filter_map(|service| self.state.service_named(service));
+        volume.is_pinned || users.any(|user| self.is_sticky_data(name, &user.current.spec))
     }
 
     /// Whether only one replica of a sticky service may write each copy of the volume.
@@ -397,10 +420,24 @@ impl SlotRequest<'_, '_> {
         if lacks_record {
             return Binding::Search;
         }
-        if !is_sticky {
-            return self.find_home(volumes);
+
+        if is_sticky {
+            return match self.locate(volumes) {
+                Ok(SlotLocation::On(node, volume)) => self.bind_to_data(volumes, node, volume),
+                Ok(SlotLocation::Nowhere) => self.bind_new(volumes),
+                Err(obstacle) => Binding::Blocked(obstacle),
+            };
         }
 
+        let mut plans = self.records.plan_mounts(self.owner, self.task.spec, self.task.slot);
+        plans.retain(|plan| plan.placement == DataPlacement::WithFiles);
+        let mut awaited = volumes.to_vec();
+        awaited.retain(|volume| plans.iter().any(|plan| plan.name == volume.name));
+
+        if awaited.is_empty() { self.find_home(volumes) } else { self.bind_by_files(&awaited) }
+    }
+
+    fn locate<'v>(&self, volumes: &[&'v Volume]) -> Result<SlotLocation<'v>, VolumeObstacle> {
         // A move takes only volumes along, so the slot's own volumes decide before its binds.
         let has_volume = volumes
             .iter()
@@ -409,15 +446,9 @@ impl SlotRequest<'_, '_> {
             !is_bind_path(&volume.name) || (!has_volume && self.own_copy(volume).is_some())
         };
         let (deciding, paths): (Vec<_>, Vec<_>) = volumes.iter().copied().partition(decides);
-        let location = match self.find_data(&deciding) {
+        match self.find_data(&deciding) {
             Ok(SlotLocation::Nowhere) => self.find_data(&paths),
             decided => decided,
-        };
-
-        match location {
-            Ok(SlotLocation::On(node, volume)) => self.bind_to_data(volumes, node, volume),
-            Ok(SlotLocation::Nowhere) => self.bind_new(volumes),
-            Err(obstacle) => Binding::Blocked(obstacle),
         }
     }
 

@@ -288,8 +288,8 @@ fn forget_copy(
         require_unused(state, name, node, |task| task.status.state == TaskState::Running)?;
 
     let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
-    let is_bound = stored.is_pinned
-        || users.any(|service| records.is_sticky_data(name, &service.current.spec));
+    let is_bound =
+        stored.is_pinned || users.any(|service| records.awaits_copy(service, name, copy));
     // The files of a member hold its identity, and it often has no other node to start on.
     let members = MemberVolume::of_copy(state, name, node);
     let has_member_files = state.node(node).is_some()

@@ -5,7 +5,8 @@
 //! the next task waits. After `stack rm`, the same report deletes the copy unless it is sticky.
 
 use super::{
-    mounts::{accepts_loss, is_sticky, own_data, owner_of, slot_claims, slot_data},
+    mount_plan::{DataPlacement, MountPlan},
+    mounts::{accepts_loss, own_data, owner_of, slot_data},
     records::VolumeRecords,
     replaced_copies::record_unknown_move,
 };
@@ -43,7 +44,7 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
             let is_protected = (is_protected || is_newer) && condition != CopyCondition::Exempt;
             let is_exclusive = role == CopyRole::Current
                 && condition != CopyCondition::Exempt
-                && copy.is_some_and(|copy| has_exclusive_claim(state, &volume.name, copy));
+                && copy.is_some_and(|copy| has_exclusive_claim(&records, &volume.name, copy));
 
             by_node.entry(node).or_default().push(ClaimedCopy {
                 name: volume.name.clone(),
@@ -90,18 +91,20 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     by_node
 }
 
-/// Without the label for sticky volumes, a service behaves as in Docker, which allows any writer.
-fn has_exclusive_claim(state: &State, name: &str, copy: &VolumeCopy) -> bool {
+/// A service that accepts any copy also accepts any writer.
+fn has_exclusive_claim(records: &VolumeRecords<'_>, name: &str, copy: &VolumeCopy) -> bool {
     for (service, slots) in &copy.slots {
-        let Some(service) = state.service_named(service) else { continue };
-        let spec = &service.current.spec;
-        if !is_sticky(state, spec) {
-            continue;
-        }
+        let Some(service) = records.state.service_named(service) else { continue };
+        let is_exclusive = |plan: MountPlan<'_>| {
+            plan.name == name
+                && plan.placement != DataPlacement::AnyCopy
+                && plan.claim.is_exclusive(&service.current.spec)
+        };
 
-        let mut claims =
-            slots.iter().flat_map(|&slot| slot_claims(state, service.current.template, slot));
-        if claims.any(|(claimed, claim)| claimed == name && claim.is_exclusive(spec)) {
+        let mut plans = slots
+            .iter()
+            .flat_map(|&slot| records.plan_mounts(service, service.current.template, slot));
+        if plans.any(is_exclusive) {
             return true;
         }
     }
@@ -317,8 +320,7 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
 
     let unsettled = copies.filter_map(|(volume, node, copy)| {
         // A slot that leaves an empty copy loses nothing.
-        let left =
-            if copy.condition == CopyCondition::Empty { None } else { copy.left_by.as_ref() };
+        let left = if copy.has_no_files() { None } else { copy.left_by.as_ref() };
         let (cause, advice) = match copy.condition.explain(&volume.name, &copy.hostname) {
             Some(damage) => damage,
             None => explain_departure(state, volume, node, copy, left?),

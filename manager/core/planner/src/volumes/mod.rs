@@ -1,7 +1,10 @@
 //! Owns the rule that local data has one home and one writer.
 //!
-//! For example, `db.1` has written the sticky volume `data` on node n1, and n1 goes down. The next
+//! For example, `db.1` has written to the volume `data` on node n1, and n1 goes down. The next
 //! task of that slot waits for n1, because it would start with an empty volume on any other node.
+//!
+//! `mount_plan` says how closely a slot stays with each mount, and `contents` whether a copy has
+//! files. `sole_writer` refuses a spec that adds a writer to the data of one replica.
 //!
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a
 //! name. `records` notes on which node each slot has its data, `binding` derives where its next
@@ -17,6 +20,7 @@
 //! nodes.
 //!
 //! Invariants:
+//! - No task starts empty while its data exists, unless its plan accepts any copy.
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
 //!   batch says so.
 //! - The anonymous volume of a slot is a mount in its record, and not in a spec, so learning of it
@@ -32,14 +36,17 @@ mod anonymous_records;
 pub(crate) mod binding;
 pub(crate) mod commands;
 pub(crate) mod conditions;
+mod contents;
 pub(crate) mod members;
 pub(crate) mod missing_data;
+pub(crate) mod mount_plan;
 pub(crate) mod mounts;
 pub(crate) mod obstacle;
 pub(crate) mod queries;
 pub(crate) mod records;
 pub(crate) mod replaced_copies;
 mod shared_copies;
+mod sole_writer;
 pub(crate) mod stack_files;
 pub(crate) mod unclaimed_writes;
 pub(crate) mod upkeep;
@@ -58,6 +65,7 @@ pub use conditions::{
 };
 pub use members::has_backup_name;
 pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
+pub use mount_plan::Concurrency;
 pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks,
     resolve_bound_volume, volume_users,
@@ -69,6 +77,7 @@ pub use replaced_copies::{
     warn_of_cut_off_node,
 };
 pub use shared_copies::{SharedCopyError, check_shared_copies};
+pub use sole_writer::{SecondWriterError, check_sole_writers};
 pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
 pub use upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,

@@ -1,7 +1,9 @@
 //! Describes the volumes of tasks and services for the API.
 
 use super::{
-    mounts::{accepts_loss, lasting_slot, owner_of, slot_data},
+    contents::{CopyContents, SlotCopy},
+    mount_plan::DataPlacement,
+    mounts::{accepts_loss, lasting_slot, owner_of},
     records::VolumeRecords,
 };
 use crate::predicates::is_desired;
@@ -32,36 +34,45 @@ pub fn volume_uses<'a>(
     });
 
     for (service, spec, number, slot) in slots {
-        let volumes: Vec<_> = slot_data(state, spec, number)
-            .iter()
-            .filter_map(|name| state.volumes().named(name))
-            .collect();
         let Some(owner) = owner_of(state, service) else { continue };
         let service = &owner.current.spec.name;
 
-        let sticky =
-            volumes.iter().any(|volume| records.is_sticky_data(&volume.name, &owner.current.spec));
-        if on_node.is_some() && !sticky && accepts_loss(&owner.current.spec) {
+        let plans = records.plan_mounts(owner, spec, number);
+        let is_sticky = plans.iter().any(|plan| plan.placement == DataPlacement::Sticky);
+        if on_node.is_some() && !is_sticky && accepts_loss(&owner.current.spec) {
             continue;
         }
 
-        for volume in volumes {
+        for plan in plans {
+            let Some(volume) = state.volumes().named(&plan.name) else { continue };
+            let may_wait = is_sticky || plan.placement == DataPlacement::WithFiles;
+
             let copies =
                 volume.homes().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
             // A job that has not run yet takes the only copy.
-            let has_no_choice = sticky && volume.homes().nth(1).is_none();
+            let has_no_choice = may_wait && volume.homes().nth(1).is_none();
             let own = copies.filter(|(_, copy)| match slot {
                 Some(slot) => copy.has_slot(service, slot),
                 None => has_no_choice || copy.slots.contains_key(service),
             });
 
-            uses.extend(own.map(|(_, copy)| VolumeUse {
-                volume: volume.name.clone(),
-                service: service.clone(),
-                slot: slot.unwrap_or(0),
-                node: copy.hostname.clone(),
-                sticky,
-            }));
+            for (node, copy) in own {
+                let of_slot =
+                    SlotCopy { service: owner.id, slot: number, name: &plan.name, node, copy };
+                let has_files = of_slot.judge_contents(state) == CopyContents::Files;
+                // A drain leaves nothing behind in an empty copy.
+                if on_node.is_some() && !is_sticky && !has_files {
+                    continue;
+                }
+
+                uses.push(VolumeUse {
+                    volume: volume.name.clone(),
+                    service: service.clone(),
+                    slot: slot.unwrap_or(0),
+                    node: copy.hostname.clone(),
+                    sticky: is_sticky || may_wait && has_files,
+                });
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 //! has left it.
 
 use super::{
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims,
         slot_data, written,
@@ -27,7 +28,7 @@ use swarm_state::{
 use swarm_types::{
     NodeId, ServiceSpec, TaskState, Timestamp,
     access::stack_of,
-    claims::{CopyCondition, is_bind_path},
+    claims::{CopyCondition, concurrent_slots, is_bind_path},
     volumes::{MovePhase, sticky_label},
 };
 
@@ -121,18 +122,18 @@ impl<'a> VolumeRecords<'a> {
         self.state.volumes().volume_move(volume.move_id?)
     }
 
-    /// Returns the nodes with sticky data for which a slot of the service waits, and the targets of
+    /// Returns the nodes with data for which a slot of the service waits, and the targets of
     /// its moves and restores.
     pub(crate) fn awaited_nodes(&self, service: &Service) -> BTreeSet<NodeId> {
         let spec = &service.current.spec;
 
         let mut nodes = BTreeSet::new();
         for task in self.state.tasks_of_service(service.id).filter(|task| is_desired(task)) {
-            for name in slot_data(self.state, task.spec, task.slot) {
-                let Some(volume) = self.get(&name) else { continue };
+            for plan in self.plan_mounts(service, task.spec, task.slot) {
+                let Some(volume) = self.get(&plan.name) else { continue };
 
                 let is_settled = is_on_node(task) && volume.move_id.is_none();
-                if is_settled || !self.is_sticky_data(&name, spec) {
+                if is_settled || plan.placement == DataPlacement::AnyCopy {
                     continue;
                 }
 
@@ -155,7 +156,7 @@ impl<'a> VolumeRecords<'a> {
         parts
     }
 
-    /// Whether the slots of `owner` wait for the node of this data.
+    /// Whether the slots of `owner` wait for the node of this data, even if it has no files.
     pub(crate) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
         let record = self.get(name);
         let is_held = record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some());
@@ -250,10 +251,10 @@ impl<'a> VolumeRecords<'a> {
             // The node may fail before it reports the task's files.
             let copy = self.get(&name).and_then(|volume| volume.copies.get(&node));
             if copy.is_some_and(|copy| copy.condition == CopyCondition::Empty) {
-                self.edit(&name)
-                    .copies
-                    .entry(node)
-                    .and_modify(|copy| copy.condition = CopyCondition::Present);
+                self.edit(&name).copies.entry(node).and_modify(|copy| {
+                    copy.condition = CopyCondition::Present;
+                    copy.is_blank = false;
+                });
             }
         }
     }
@@ -502,7 +503,7 @@ impl<'a> VolumeRecords<'a> {
         let copy = &volume.copies[&home];
         let is_new =
             task.status.state <= TaskState::Assigned && !self.is_sticky_data(&volume.name, owner);
-        if !is_new || copy.left_by.is_some() || copy.condition == CopyCondition::Empty {
+        if !is_new || copy.left_by.is_some() || copy.has_no_files() {
             return None;
         }
 
@@ -536,8 +537,8 @@ impl<'a> VolumeRecords<'a> {
             return false;
         }
 
-        let copies_max =
-            if self.is_sticky_data(&volume.name, spec) { COPIES_MAX } else { UNBOUND_COPIES_MAX };
+        let may_wait = concurrent_slots(spec) <= 1 || self.is_sticky_data(&volume.name, spec);
+        let copies_max = if may_wait { COPIES_MAX } else { UNBOUND_COPIES_MAX };
         volume.copies.len() < copies_max
     }
 }

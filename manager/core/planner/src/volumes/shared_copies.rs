@@ -7,6 +7,7 @@
 use super::{
     mounts::{spec_claims, written},
     records::VolumeRecords,
+    sole_writer::{SecondWriterError, check_sole_writers},
 };
 use swarm_state::{Service, State};
 use swarm_types::{
@@ -15,6 +16,8 @@ use swarm_types::{
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SharedCopyError {
+    #[error(transparent)]
+    SecondWriter(#[from] SecondWriterError),
     /// Does not advise several writers: two members of a database would corrupt their files.
     #[error(
         "several replicas of {service} write one copy of {volume} on node {host}, and each member \
@@ -30,12 +33,14 @@ pub enum SharedCopyError {
     Replicas { service: String, volume: String, host: String },
 }
 
-/// Checks the update of `service` to `spec`. Accepts it if the copy has too many writers already.
+/// Checks the update of `service` to `spec`. Accepts it if a copy has too many writers already.
 pub fn check_shared_copies(
     state: &State,
     service: &Service,
     spec: &ServiceSpec,
 ) -> Result<(), SharedCopyError> {
+    check_sole_writers(state, Some(service), spec)?;
+
     let replicas = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
     if replicas <= 1 {
         return Ok(());

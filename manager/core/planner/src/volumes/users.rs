@@ -21,6 +21,8 @@ pub(super) struct DataUser<'a> {
     pub(super) slot: u64,
     /// A job does not count as a writer.
     pub(super) is_writer: bool,
+    /// Whether the specs alone make its slot wait for the files.
+    pub(super) belongs_to_slot: bool,
     /// False while a deployment has yet to write the spec.
     pub(super) is_stored: bool,
 }
@@ -57,21 +59,21 @@ impl<'a> UserIndex<'a> {
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
 
         let mut add = |mounting, id: Option<_>, spec: &'a ServiceSpec| {
-            let is_per_slot = |claim: DataClaim<'_>| claim.source().contains(".Task.Slot");
             let count = match spec.mode.replicated.as_ref().and_then(|mode| mode.replicas) {
-                Some(count) if DataClaim::of_spec(mounting).any(is_per_slot) => count,
+                Some(count) if DataClaim::of_spec(mounting).any(DataClaim::is_per_slot) => count,
                 _ => 1,
             };
 
             for slot in 1..=count.clamp(1, SLOTS_MAX) {
                 for (name, claim) in spec_claims(mounting, id, slot)
-                    .filter(|(_, claim)| slot == 1 || is_per_slot(*claim))
+                    .filter(|(_, claim)| slot == 1 || claim.is_per_slot())
                 {
                     let is_writer = claim.writes() && !spec.mode.is_job();
                     by_name.entry(name).or_default().push(DataUser {
                         spec,
                         slot,
                         is_writer,
+                        belongs_to_slot: claim.belongs_to_slot(mounting, spec),
                         is_stored: id.is_some(),
                     });
                 }

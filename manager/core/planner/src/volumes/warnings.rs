@@ -5,6 +5,7 @@
 
 use super::{
     conditions::explain_departure,
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims,
     },
@@ -21,7 +22,7 @@ use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec, UpdateOrder,
     autoscale::AutoscalePolicy,
-    claims::{DISPOSABLE_LABEL, DataClaim, Storage},
+    claims::{DISPOSABLE_LABEL, DataClaim, Storage, is_host_path},
     volumes::{STICKY_LABEL, resolve_name, sticky_label, writers_label},
 };
 
@@ -65,12 +66,14 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     }
 
     let records = VolumeRecords::new(state);
-    let (names, sources): (Vec<_>, Vec<_>) =
-        spec_claims(spec, None, 1).map(|(name, claim)| (name, claim.source())).unzip();
-    if names.is_empty()
-        || is_constrained_to_one_node(state, owner)
-        || names.iter().any(|name| records.is_sticky_data(name, owner))
-    {
+    let plans = Vec::from_iter(
+        spec_claims(spec, None, 1)
+            .map(|(name, claim)| records.plan_mount(name, claim, spec, owner)),
+    );
+    let may_wait = plans.iter().any(|plan| plan.placement != DataPlacement::AnyCopy);
+    let mut sources = Vec::from_iter(plans.iter().map(|plan| plan.claim.source()));
+    sources.retain(|source| !is_host_path(source));
+    if sources.is_empty() || may_wait || is_constrained_to_one_node(state, owner) {
         return None;
     }
 
@@ -113,7 +116,7 @@ pub fn autoscale_warning(state: &State, service: &Service) -> Option<String> {
     Some(format!("a replica that the autoscaler adds may start with an empty copy of {source}"))
 }
 
-/// Returns the sticky data that `spec` begins to write beside `other`.
+/// Returns the data that `spec` begins to write beside `other`, if a slot of either waits for it.
 #[must_use]
 pub fn contested_sticky_data(state: &State, spec: &ServiceSpec, other: &Service) -> Option<String> {
     if replicas(other) == 0 || other.job.is_some() {
@@ -122,9 +125,16 @@ pub fn contested_sticky_data(state: &State, spec: &ServiceSpec, other: &Service)
     let name = contested_data(state, spec, &other.current.spec)?;
 
     let records = VolumeRecords::new(state);
-    let is_sticky_for_either =
-        records.is_sticky_data(&name, spec) || records.is_sticky_data(&name, &other.current.spec);
-    is_sticky_for_either.then_some(name)
+    let is_awaited = |spec: &ServiceSpec| {
+        let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
+        spec_claims(spec, None, 1).any(|(own, claim)| {
+            own == name
+                && records.plan_mount(own, claim, spec, owner).placement != DataPlacement::AnyCopy
+        })
+    };
+
+    let is_contested = is_awaited(spec) || is_awaited(&other.current.spec);
+    is_contested.then_some(name)
 }
 
 /// Names the copies that the placements in `records` leave behind.
@@ -139,6 +149,9 @@ pub(crate) fn departure_warnings(records: &VolumeRecords<'_>, service: &Service)
         let left = copy.left_by.as_ref().filter(|left| {
             left.service == service.current.spec.name && copy.left_by != stored.left_by
         })?;
+        if copy.has_no_files() {
+            return None;
+        }
 
         let (cause, advice) = explain_departure(records.state, volume, node, copy, left);
         Some(format!("{cause}: afterwards {advice}"))

@@ -4,6 +4,7 @@ mod anonymous;
 mod backup_turns;
 mod backups;
 mod claims;
+mod defaults;
 mod gaps;
 mod members;
 mod quorum;

@@ -159,6 +159,13 @@ fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task
         return false;
     }
 
+    // The successor gets another node only after the stop has left the volume empty.
+    let awaits_last_report =
+        is_unschedulable(task) && pass.planning.volumes.find_unsettled_copy(task).is_some();
+    if awaits_last_report && fits_anywhere(pass, task) {
+        return true;
+    }
+
     let fits_after_swap = is_unschedulable(task)
         && pass.planning.swappable.contains(&task.id)
         && has_volumes_at(pass, task, old);

@@ -7,7 +7,7 @@ use swarm_types::{
     volumes::WRITERS_LABEL,
 };
 
-fn bind(source: &str) -> impl FnOnce(&mut ServiceSpec) {
+pub(super) fn bind(source: &str) -> impl FnOnce(&mut ServiceSpec) {
     let mount = Mount {
         kind: MountType::Bind,
         source: source.into(),

@@ -1,0 +1,212 @@
+//! Tests what becomes of the data of a service that has no label.
+
+use super::*;
+use swarm_planner::volumes::{check_shared_copies, check_sole_writers};
+use swarm_types::{
+    claims::{CopyCondition, DISPOSABLE_LABEL, SHARED_LABEL},
+    volumes::WRITERS_LABEL,
+};
+
+/// Stores what n1 has found in the copy.
+fn observe(world: &mut World, name: &str, condition: CopyCondition, is_blank: bool) {
+    let mut volume = Volume::clone(world.state.volumes().named(name).unwrap());
+    let copy = volume.copies.get_mut(&world.node_id("n1")).unwrap();
+    copy.condition = condition;
+    copy.is_blank = is_blank;
+    world.commit(Actor::Planner, vec![Change::update(Object::Volume(Arc::new(volume)))]);
+}
+
+/// Runs `db.1` on n1, with files in `data`.
+fn filled() -> World {
+    let mut world = World::with_nodes(3).service_with("db", 1, mount("data")).settled();
+    observe(&mut world, "data", CopyCondition::Present, false);
+    world
+}
+
+fn blank() -> World {
+    let mut world = filled();
+    observe(&mut world, "data", CopyCondition::Present, true);
+    world
+}
+
+fn replicas(count: u64) -> impl FnOnce(&mut ServiceSpec) {
+    move |spec| spec.mode.replicated = Some(ReplicatedService { replicas: Some(count) })
+}
+
+fn start_first(spec: &mut ServiceSpec) {
+    spec.update_config.get_or_insert_default().order = Some(UpdateOrder::StartFirst);
+}
+
+fn check_update(world: &World, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), String> {
+    let service = world.get("db");
+    let mut spec = ServiceSpec::clone(&service.current.spec);
+    edit(&mut spec);
+    check_shared_copies(&world.state, service, &spec).map_err(|error| error.to_string())
+}
+
+#[test]
+fn one_replica_waits_for_its_files_whatever_takes_its_node() {
+    let causes: [fn(&mut World); 4] = [
+        |world| world.drain("n1"),
+        |world| world.down("n1"),
+        |world| world.remove_node("n1"),
+        |world| world.update("db", constrain(&["node.hostname==n2"])),
+    ];
+    for cause in causes {
+        let mut world = filled();
+
+        cause(&mut world);
+
+        assert_waits(&mut world, "db.1", "volume data is on node n1, which");
+    }
+}
+
+#[test]
+fn the_label_that_a_wait_names_frees_the_task() {
+    for (name, value) in
+        [(STICKY_LABEL, "false"), (DISPOSABLE_LABEL, "/data"), (SHARED_LABEL, "/data")]
+    {
+        let mut world = filled();
+        world.down("n1");
+        assert!(location(&mut world, "db.1").contains("swarm.volume.sticky=false"));
+
+        world.update("db", label(name, value));
+
+        assert_eq!(location(&mut world, "db.1"), "n2", "{name}");
+    }
+}
+
+#[test]
+fn an_empty_volume_and_network_storage_fail_over() {
+    for (condition, is_blank) in [(CopyCondition::Present, true), (CopyCondition::Exempt, false)] {
+        let mut world = filled();
+        observe(&mut world, "data", condition, is_blank);
+
+        world.down("n1");
+
+        assert_eq!(location(&mut world, "db.1"), "n2");
+        assert!(unsettled_copies(&world.state).is_empty());
+    }
+}
+
+#[test]
+fn a_task_leaves_an_empty_volume_only_if_its_stop_has_written_nothing() {
+    let causes: [fn(&mut World); 2] =
+        [|world| world.drain("n1"), |world| world.update("db", constrain(&["node.hostname==n2"]))];
+    for cause in causes {
+        for (last_report, expected) in [
+            ((CopyCondition::Empty, true), "n2"),
+            ((CopyCondition::Present, false), "volume data is on node n1, which"),
+        ] {
+            let mut world = blank();
+            cause(&mut world);
+            assert_waits(&mut world, "db.1", "volume data is on node n1, where the previous task");
+            assert_eq!(world.running("db"), 0);
+
+            observe(&mut world, "data", last_report.0, last_report.1);
+
+            assert!(location(&mut world, "db.1").starts_with(expected));
+        }
+    }
+}
+
+#[test]
+fn a_path_of_the_host_pins_nothing_and_another_bind_does() {
+    for (source, expected) in [("/var/log", "n2"), ("/srv/db", "volume /srv/db is on node n1")] {
+        let mut world =
+            World::with_nodes(2).service_with("db", 1, super::claims::bind(source)).settled();
+
+        world.down("n1");
+
+        assert!(location(&mut world, "db.1").starts_with(expected), "{source}");
+    }
+}
+
+#[test]
+fn six_replicas_with_a_cache_fail_over_and_a_volume_for_each_slot_waits() {
+    for (sources, survivors) in [("cache", 6), ("cache data-{{.Task.Slot}}", 4)] {
+        let mut world = World::with_nodes(3).service_with("web", 6, mount(sources)).settled();
+        assert_eq!(world.spread("web"), [2, 2, 2]);
+
+        world.down("n1");
+        world.settle_for(1);
+
+        let running = world.state.tasks().filter(|task| {
+            task.status.state == TaskState::Running && task.node_id != Some(world.node_id("n1"))
+        });
+        assert_eq!(running.count(), survivors, "{sources}");
+    }
+}
+
+#[test]
+fn the_services_that_share_the_volume_of_one_replica_join_its_copy() {
+    let mut world =
+        filled().service_with("worker", 1, mount("data")).service_with("web", 2, mount("data"));
+
+    let nodes = ["worker.1", "web.1", "web.2"].map(|slot| location(&mut world, slot));
+
+    assert_eq!(nodes, ["n1"; 3]);
+}
+
+#[test]
+fn the_data_of_one_replica_gets_more_tasks_only_with_a_label() {
+    let world = filled();
+
+    assert!(check_update(&world, replicas(4)).unwrap_err().contains("more than one replica"));
+    assert!(check_update(&world, start_first).unwrap_err().contains("start-first"));
+    for (name, value) in
+        [(WRITERS_LABEL, "many"), (STICKY_LABEL, "true"), (DISPOSABLE_LABEL, "/data")]
+    {
+        assert_eq!(check_update(&world, both(replicas(4), label(name, value))), Ok(()));
+    }
+    assert_eq!(check_update(&blank(), replicas(4)), Ok(()));
+}
+
+#[test]
+fn neither_a_stop_nor_a_removal_lifts_that_refusal() {
+    let mut world = filled();
+    let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+    replicas(4)(&mut spec);
+
+    world.scale("db", 0);
+    world.settle();
+    assert!(check_update(&world, replicas(4)).is_err());
+
+    world.remove("db");
+    world.settle();
+    world.commit(Actor::Planner, release_unused_copies(&world.state));
+    assert!(check_sole_writers(&world.state, None, &spec).is_err());
+}
+
+#[test]
+fn a_service_keeps_the_writers_that_it_has_had() {
+    let mut web = World::with_nodes(1).service_with("db", 3, mount("data")).settled();
+    web.scale("db", 1);
+    web.settle();
+    let overlapping =
+        World::with_nodes(1).service_with("db", 1, both(mount("data"), start_first)).settled();
+
+    assert_eq!(check_update(&web, replicas(3)), Ok(()));
+    assert_eq!(check_update(&overlapping, label("any", "change")), Ok(()));
+}
+
+#[test]
+fn another_service_may_read_the_data_of_one_replica_and_not_write_it() {
+    let world = filled();
+    let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+    spec.name = "twin".into();
+    assert!(check_sole_writers(&world.state, None, &spec).is_err());
+
+    spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = true;
+
+    assert_eq!(check_sole_writers(&world.state, None, &spec), Ok(()));
+}
+
+#[test]
+fn with_the_label_for_writers_the_new_replicas_join_the_copy() {
+    let mut world = filled();
+
+    world.update("db", both(replicas(3), label(WRITERS_LABEL, "many")));
+
+    assert_eq!(["db.1", "db.2", "db.3"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
+}
