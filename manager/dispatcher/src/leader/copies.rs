@@ -1,11 +1,12 @@
 //! Commits what the nodes report about their copies. A node repeats a report that is dropped or
-//! meets a conflict.
+//! fails.
 //!
 //! One commit is in flight at a time, because the copies of many nodes may share one record.
 
 use crate::now;
 use std::time::Duration;
-use swarm_store::Store;
+use swarm_planner::volumes::record_conditions;
+use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, NodeId, claims::CopyReport};
 use tokio::sync::mpsc;
 
@@ -23,13 +24,16 @@ pub(super) fn commit_copy_reports(store: Store) -> CopyReportSender {
 
     tokio::spawn(async move {
         while let Some((node, reports)) = reports_rx.recv().await {
-            let changes =
-                swarm_planner::volumes::record_conditions(&store.state(), node, &reports, now());
-            if changes.is_empty() {
+            if record_conditions(&store.state(), node, &reports, now()).is_empty() {
                 continue;
             }
 
-            if let Err(error) = store.propose_in_parts(Actor::Agent, changes).await {
+            // The report of a first file cannot wait for its repetition after a conflict.
+            let update = store.update(|state| {
+                let changes = record_conditions(state, node, &reports, now());
+                Ok::<_, ProposeError>(Update::in_parts(Actor::Agent, changes))
+            });
+            if let Err(error) = update.await {
                 tracing::debug!(%node, %error, "could not store the conditions of volumes");
             }
             tokio::time::sleep(COMMIT_PAUSE).await;

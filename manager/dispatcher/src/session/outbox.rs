@@ -7,6 +7,7 @@ use swarm_protocol::{COPY_REPORTS_MAX, LeaderMessage, LeaderResponse, StatusRepo
 use swarm_types::{
     NodeDescription, NodeId, TaskId, TaskStatus, causes::NodeCauses, claims::CopyReport,
 };
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -35,7 +36,31 @@ pub(crate) struct Outbox {
     session_problem: Option<&'static str>,
     has_new_problems: bool,
     /// Runs beside `in_flight`, so that it delays no status.
-    copies: Option<AbortOnDropHandle<()>>,
+    copies: Option<CopyDelivery>,
+}
+
+/// Sends the newest reports about copies, at most once per [`COPIES_INTERVAL`].
+struct CopyDelivery {
+    reports_tx: watch::Sender<Vec<CopyReport>>,
+    _loop: AbortOnDropHandle<()>,
+}
+
+impl CopyDelivery {
+    fn start(shared: Arc<DispatcherState>, node_id: NodeId) -> Self {
+        let (reports_tx, mut reports_rx) = watch::channel(Vec::new());
+
+        let delivery = tokio::spawn(async move {
+            while reports_rx.changed().await.is_ok() {
+                if let Ok(_permit) = shared.outbox_permits.acquire().await {
+                    let reports = reports_rx.borrow_and_update().clone();
+                    drop(shared.link.send(LeaderMessage::Copies { node_id, reports }).await);
+                }
+                tokio::time::sleep(COPIES_INTERVAL).await;
+            }
+        });
+
+        Self { reports_tx, _loop: AbortOnDropHandle::new(delivery) }
+    }
 }
 
 impl Outbox {
@@ -102,28 +127,19 @@ impl Outbox {
         self.session_problem = problem;
     }
 
-    /// Tries once, and drops reports that follow the previous ones too soon. The agent repeats
-    /// them.
+    /// Tries once, because the agent repeats its reports. They replace those that still wait.
     pub(super) fn forward_copies(&mut self, reports: Vec<CopyReport>) {
-        if self.copies.as_ref().is_some_and(|delivery| !delivery.is_finished()) {
-            return;
-        }
-
         let reports = reports
             .iter()
             .filter(|report| report.name.len() <= NAME_BYTES_MAX)
             .take(COPY_REPORTS_MAX)
             .cloned()
             .collect();
-        let message = LeaderMessage::Copies { node_id: self.node_id, reports };
 
-        let shared = Arc::clone(&self.shared);
-        self.copies = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            if let Ok(_permit) = shared.outbox_permits.acquire().await {
-                drop(shared.link.send(message).await);
-            }
-            tokio::time::sleep(COPIES_INTERVAL).await;
-        })));
+        let delivery = self
+            .copies
+            .get_or_insert_with(|| CopyDelivery::start(Arc::clone(&self.shared), self.node_id));
+        delivery.reports_tx.send_replace(reports);
     }
 
     /// Waits until the leader accepts a status batch, and returns its sequence number. Cancel-safe.
