@@ -59,6 +59,6 @@ pub use node::{
 };
 pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
-    import_staging_name, last_sent_attempt, measure_volume, unfinished_import,
+    import_staging_name, is_blank_directory, last_sent_attempt, measure_volume, unfinished_import,
 };
 pub use tree::{SELINUX_XATTR, TreeBuilder, require_space, translate_foreign_ids};

@@ -15,10 +15,14 @@ pub trait LocalData: Send + Sync {
     /// `name` is that of a volume, or the path of a bind.
     fn observe_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, CopyObservation>;
 
+    /// Returns whether the copy has no files, and [`Self::volume_changes`] will announce the first
+    /// one. The watch ends with that announcement.
+    fn watch_blank_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, bool>;
+
     /// The marker is on the disk when the call succeeds.
     fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()>;
 
-    /// Streams the names of the volumes that may have changed since the call. An empty name stands
+    /// Streams the names of the copies that may have changed since the call. An empty name stands
     /// for all. Ends when the engine disconnects.
     fn volume_changes(&self) -> BoxStream<'_, String>;
 
@@ -41,9 +45,22 @@ pub enum CopyObservation {
     Exempt,
     /// The agent cannot see the engine's files.
     Hidden,
-    /// A bind, or a volume that mounts a path or a disk. It has no marker.
+    /// A bind, a volume that mounts a path or a disk, or that of a plugin with the scope `local`. It
+    /// has no marker.
     Path {
         is_empty: bool,
     },
     Volume(VolumeDirectory),
+}
+
+impl CopyObservation {
+    /// Returns `None` if the agent has not seen the files.
+    #[must_use]
+    pub fn is_empty(self) -> Option<bool> {
+        match self {
+            Self::Path { is_empty } => Some(is_empty),
+            Self::Volume(directory) => Some(directory.is_empty),
+            Self::Missing | Self::Importing | Self::Exempt | Self::Hidden => None,
+        }
+    }
 }

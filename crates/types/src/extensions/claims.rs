@@ -17,8 +17,45 @@ use std::path::Path;
 pub const SHARED_LABEL: &str = "swarm.volume.shared";
 /// Lists the targets of the mounts whose files may be lost.
 pub const DISPOSABLE_LABEL: &str = "swarm.volume.disposable";
-/// The types of the local driver that keep no data on their node.
-const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
+/// The network and cluster file systems, as `mount -t` names them, and without the prefix `fuse.`.
+/// FUSE also serves local disks, as with `fuseblk` and `fuse.mergerfs`.
+const NETWORK_TYPES: &[&str] = &[
+    "afs",
+    "beegfs",
+    "blobfuse",
+    "blobfuse2",
+    "ceph",
+    "ceph-fuse",
+    "cephfs",
+    "cifs",
+    "curlftpfs",
+    "cvmfs",
+    "davfs",
+    "gcsfuse",
+    "geesefs",
+    "gfs2",
+    "glusterfs",
+    "goofys",
+    "gpfs",
+    "juicefs",
+    "lizardfs",
+    "lustre",
+    "mfs",
+    "moosefs",
+    "nfs",
+    "nfs4",
+    "ocfs2",
+    "panfs",
+    "pvfs2",
+    "quobyte",
+    "rclone",
+    "s3fs",
+    "seaweedfs",
+    "smb3",
+    "smbfs",
+    "sshfs",
+    "wekafs",
+];
 /// A bind below these paths holds sockets or settings that each host has.
 const SYSTEM_PATHS: [&str; 6] =
     ["/run", "/var/run", "/proc", "/sys", "/etc/localtime", "/etc/timezone"];
@@ -91,7 +128,7 @@ impl Storage {
             MountType::Bind => Some(Self::Bind),
             MountType::Volume if has_plugin && source.is_empty() => Some(Self::Network),
             MountType::Volume if has_plugin => Some(Self::Plugin),
-            MountType::Volume if NETWORK_TYPES.contains(&file_system) => Some(Self::Network),
+            MountType::Volume if is_network_file_system(file_system) => Some(Self::Network),
             MountType::Volume if source.is_empty() => Some(Self::Anonymous),
             MountType::Volume => Some(Self::Volume),
             _ => None,
@@ -268,6 +305,13 @@ pub fn is_host_path(source: &str) -> bool {
         || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
+/// Whether each node that mounts a file system of this type reaches the same files. `kind` is the
+/// option `type` of a volume, or the type in the kernel's list of mounts.
+#[must_use]
+pub fn is_network_file_system(kind: &str) -> bool {
+    NETWORK_TYPES.contains(&kind.strip_prefix("fuse.").unwrap_or(kind))
+}
+
 /// Returns the path of the host that these options of a local volume bind.
 #[must_use]
 pub fn bound_device(options: &Labels) -> Option<&str> {
@@ -329,6 +373,10 @@ pub struct ClaimedCopy {
     /// then reports a writer that the managers cannot see.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_exclusive: bool,
+    /// Whether the record says that the copy has no files. `None` if the manager would not store
+    /// that fact, so the node does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_blank: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -337,18 +385,21 @@ pub enum CopyRole {
     Expected,
     /// The node reports each change of its condition.
     Current,
-    /// No service needs it. The node reports only its loss.
+    /// No service needs it. The node reports only its loss, and that it is no longer empty.
     Released,
     /// The node notes beside the volume that it is superseded one millisecond after `recorded_at`,
     /// and reports nothing.
     Outdated,
 }
 
-/// A node repeats it until its [`ClaimedCopy`] has that condition.
+/// A node repeats it until its [`ClaimedCopy`] shows what it says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
     pub name: String,
     /// The leader ignores a report about an earlier record.
     pub recorded_at: Timestamp,
     pub condition: CopyCondition,
+    /// The copy has no files, and the node reports the first one at once. A task may mount it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_blank: bool,
 }

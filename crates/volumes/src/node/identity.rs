@@ -2,8 +2,8 @@
 //! engine removes it with the volume.
 
 use super::{
-    directories::{open_parent, read_beside},
-    engine::EngineVolume,
+    blank::is_blank_directory,
+    directories::{open_data, open_parent, read_beside},
     receipt::{FormerMarker, last_sent_attempt},
 };
 use crate::error::Result;
@@ -71,6 +71,7 @@ pub struct VolumeDirectory {
     /// The receipt of a sent move counts as a marker. Its attempt is the start of the move in
     /// milliseconds.
     pub marker: Option<CopyMarker>,
+    /// See [`is_blank_directory`].
     pub is_empty: bool,
 }
 
@@ -87,7 +88,13 @@ impl VolumeDirectory {
             .max(last_sent_attempt(mountpoint)?)
             .map(|superseded_at_ms| CopyMarker { superseded_at_ms });
 
-        let volume = EngineVolume { mountpoint: mountpoint.into(), ..EngineVolume::default() };
-        Ok(Some(Self { marker, is_empty: volume.is_empty().unwrap_or(false) }))
+        let is_empty = match ignore_not_found(open_data(mountpoint)) {
+            Ok(Some(data)) => is_blank_directory(&data).unwrap_or(false),
+            // A crash came between the two renames that replace a kept copy.
+            Ok(None) => true,
+            // A directory that the agent cannot read may have files.
+            Err(_) => false,
+        };
+        Ok(Some(Self { marker, is_empty }))
     }
 }

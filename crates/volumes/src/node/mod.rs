@@ -1,6 +1,7 @@
 //! Serves the request of one stream.
 
 mod backups;
+mod blank;
 mod directories;
 mod engine;
 mod exchange;
@@ -17,6 +18,7 @@ pub use backups::{
     Preload,
 };
 pub use backups::{FreezeJournal, run_freezer};
+pub use blank::is_blank_directory;
 pub use engine::{
     ComposeContainers, Container, ContainerMounts, ContainerState, Engine, EngineVolume,
 };

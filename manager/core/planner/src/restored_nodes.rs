@@ -3,7 +3,7 @@
 //! For example, `swarm restore` runs at a new site. The backup lists n1 as ready, and `web.1` as
 //! running there. Neither holds until n1 has connected and reported.
 
-use crate::predicates::is_on_node;
+use crate::{predicates::is_on_node, volumes::withdraw_blank_reports};
 use std::sync::Arc;
 use swarm_state::{Change, Node, Object, State, Task};
 use swarm_types::{NodeState, TaskState, Timestamp, causes::NodeCauses};
@@ -41,6 +41,10 @@ pub fn plan_restored_nodes(state: &State, hosts: FormerHosts, now: Timestamp) ->
         let task = Task::clone(stored).with(Task::await_report);
         changes.push(Change::update(Object::Task(Arc::new(task))));
     }
+
+    // A volume that was blank at the time of the backup may have been filled since.
+    let copies = state.volumes().iter().flat_map(|volume| volume.copies.keys());
+    changes.extend(withdraw_blank_reports(state, &copies.copied().collect()));
 
     changes
 }

@@ -66,7 +66,8 @@ pub struct VolumeCopy {
     pub recorded_at: Timestamp,
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub condition: CopyCondition,
-    /// Whether the last check of its node has found no files, mounted or not.
+    /// Whether the node's last check found no files, even if a task mounts the copy. It is false
+    /// whenever the node would not report a first file.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_blank: bool,
     /// Stays until the slot returns or the operator settles it.

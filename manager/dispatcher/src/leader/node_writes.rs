@@ -17,6 +17,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_planner::volumes::withdraw_blank_reports;
 use swarm_protocol::{CloseReason, HostStanding, LeaderResponse};
 use swarm_state::{Change, Node, Object};
 use swarm_store::{Store, Update};
@@ -235,6 +236,12 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
         return (LeaderResponse::Failed(error.to_string()), removed);
     }
 
+    let registered: BTreeSet<NodeId> = writes
+        .iter()
+        .filter(|write| matches!(write.update, NodeUpdate::Register { .. }))
+        .map(|write| write.id)
+        .collect();
+
     let update = store.update(|state| {
         let at = now();
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
@@ -268,7 +275,9 @@ async fn propose(store: &Store, writes: &[NodeWrite]) -> (LeaderResponse, BTreeS
             node.api.updated_at = at;
             Change::update(Object::Node(Arc::new(node)))
         };
-        Ok(Update::in_parts(Actor::Operator, nodes.into_values().map(to_change).collect()))
+        let mut changes = withdraw_blank_reports(state, &registered);
+        changes.extend(nodes.into_values().map(to_change));
+        Ok(Update::in_parts(Actor::Operator, changes))
     });
 
     let response = to_response(update.await, "the nodes");

@@ -7,7 +7,7 @@ use crate::executor::{
     ProtectedVolumes,
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{Mount, MountType, TaskId, claims::is_bind_path};
 use swarm_volumes::{CopyMarker, VolumeDirectory};
 use tokio::sync::{broadcast, watch};
@@ -16,6 +16,8 @@ use tokio_stream::wrappers::BroadcastStream;
 #[derive(Default)]
 pub(super) struct FakeVolumes {
     by_name: BTreeMap<String, FakeVolume>,
+    /// The volumes whose plugin never responds.
+    hanging: BTreeSet<String>,
     /// An entry counts only while its container exists.
     pub(super) mounts: BTreeMap<TaskId, Vec<Mount>>,
     pub(super) changes_tx: Option<broadcast::Sender<String>>,
@@ -78,6 +80,11 @@ impl<H: Hooks> FakeEngine<H> {
             FakeVolume { writes, marker: Some(CopyMarker::default()) };
     }
 
+    /// No later observation of the volume completes.
+    pub fn hang_volume(&self, name: &str) {
+        self.state().volumes.hanging.insert(name.to_owned());
+    }
+
     pub fn remove_volume(&self, name: &str) {
         self.state().volumes.remove(name);
     }
@@ -119,6 +126,11 @@ impl<H: Hooks> FakeEngine<H> {
 impl<H: Hooks> LocalData for FakeEngine<H> {
     fn observe_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, CopyObservation> {
         Box::pin(async move {
+            let hangs = self.state().volumes.hanging.contains(name);
+            if hangs {
+                return std::future::pending().await;
+            }
+
             Ok(match self.connect()?.volumes.by_name.get(name) {
                 Some(volume) => CopyObservation::Volume(VolumeDirectory {
                     marker: volume.marker,
@@ -128,6 +140,11 @@ impl<H: Hooks> LocalData for FakeEngine<H> {
                 None => CopyObservation::Missing,
             })
         })
+    }
+
+    /// Each write is announced anyway.
+    fn watch_blank_copy<'a>(&'a self, name: &'a str) -> ExecutorFuture<'a, bool> {
+        Box::pin(async move { Ok(self.observe_copy(name).await?.is_empty() == Some(true)) })
     }
 
     fn mark_volume<'a>(&'a self, name: &'a str, marker: CopyMarker) -> ExecutorFuture<'a, ()> {

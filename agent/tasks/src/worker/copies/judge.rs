@@ -129,8 +129,10 @@ pub(super) fn should_report(claim: &ClaimedCopy, condition: CopyCondition) -> bo
 
     match claim.role {
         CopyRole::Current => true,
-        // No service needs the copy, so only its loss matters.
-        CopyRole::Released => condition == CopyCondition::Lost,
+        // No service needs the copy. A later one must not expect it, or take its files for none.
+        CopyRole::Released => {
+            condition == CopyCondition::Lost || claim.condition == CopyCondition::Empty
+        }
         CopyRole::Expected | CopyRole::Outdated => false,
     }
 }
@@ -164,6 +166,7 @@ mod tests {
             (Current, Lost, volume(Some(0), false), Present, None, true),
             (Current, Lost, CopyObservation::Path { is_empty: false }, Present, None, true),
             (Released, Unchecked, volume(Some(0), false), Present, None, false),
+            (Released, Empty, volume(Some(0), false), Present, None, true),
             (Released, Unchecked, CopyObservation::Missing, Lost, None, true),
             (Outdated, Present, volume(Some(10), false), Superseded(at(11)), Some(11), false),
             (Outdated, Present, volume(Some(20), false), Superseded(at(20)), None, false),
@@ -175,6 +178,7 @@ mod tests {
                 condition: stored,
                 is_protected: true,
                 is_exclusive: false,
+                is_blank: None,
             };
             let expected = CopyVerdict { condition, new_marker: marker(new_marker) };
             assert_eq!(judge_copy(&claim, observed, false), expected, "{claim:?} {observed:?}");

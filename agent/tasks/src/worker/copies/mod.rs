@@ -9,12 +9,17 @@
 //!   no manager.
 //! - A volume leaves the condition `Unchecked` only with a marker or as lost or exempt, so a failed
 //!   write causes no false loss.
+//! - A copy is reported as blank only while the executor watches for its first file.
+//! - `Empty` comes only from a read that began after the last task of the copy had ended.
 
+mod blank;
 mod judge;
 mod monitor;
+mod observer;
 
 use crate::executor::{Executor, ExecutorError};
 use monitor::CopyMonitor;
+use observer::CopyObserver;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -56,6 +61,8 @@ impl NodeCopies {
             claims_rx,
             reports_tx,
             settled: BTreeMap::new(),
+            observer: CopyObserver::new(Arc::clone(&executor)),
+            mounted_files: BTreeMap::new(),
         };
         loops.spawn(monitor.run());
 
@@ -113,6 +120,7 @@ impl NodeCopies {
             condition: CopyCondition::Unchecked,
             is_protected: false,
             is_exclusive: false,
+            is_blank: None,
         })
     }
 }

@@ -6,7 +6,9 @@
 
 use super::{
     NodeClaims, PendingReports,
+    blank::{BlankVerdict, MountedFiles, judge_blank},
     judge::{judge_copy, should_report},
+    observer::CopyObserver,
     with_pending_condition,
 };
 use crate::executor::{CopyObservation, Executor, ExecutorError};
@@ -29,11 +31,13 @@ pub(super) struct CopyMonitor {
     pub(super) reports_tx: watch::Sender<PendingReports>,
     /// The copies that need no check while their claim and their use by a task stay the same.
     pub(super) settled: BTreeMap<String, CheckInput>,
+    pub(super) observer: CopyObserver,
+    pub(super) mounted_files: BTreeMap<String, MountedFiles>,
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(super) struct CheckInput {
-    claim: ClaimedCopy,
+    pub(super) claim: ClaimedCopy,
     is_mounted: bool,
 }
 
@@ -58,6 +62,7 @@ impl CopyMonitor {
         let executor = Arc::clone(&self.executor);
         let mut changes = executor.local_data().volume_changes();
         let mut full_check_at = Instant::now();
+        self.observer.invalidate("");
 
         loop {
             if full_check_at <= Instant::now() {
@@ -70,6 +75,7 @@ impl CopyMonitor {
                 NextCheck::Soon => Instant::now() + REPEAT_INTERVAL,
                 NextCheck::OnChange => full_check_at,
             };
+            self.observer.discard_finished();
             if claims.copies.is_empty() {
                 return;
             }
@@ -81,10 +87,12 @@ impl CopyMonitor {
                     Ok(()) = self.claims_rx.changed() => break,
                     () = sleep_until(due) => break,
                     changed = changes.next() => changed,
+                    () = self.observer.next_finished() => break,
                 };
 
                 // The stream ends when the engine disconnects.
                 let Some(name) = changed else { return sleep(REPEAT_INTERVAL).await };
+                self.observer.invalidate(&name);
 
                 // An empty name stands for all volumes.
                 if name.is_empty() {
@@ -92,8 +100,9 @@ impl CopyMonitor {
                     break;
                 }
 
-                // A volume that is not settled has no claim, or is checked again at `due`.
-                if self.settled.remove(&name).is_some() {
+                // A first file cannot wait for `due`, even if the copy is not settled.
+                self.settled.remove(&name);
+                if claims.copies.iter().any(|claim| claim.name == name) {
                     break;
                 }
             }
@@ -104,6 +113,7 @@ impl CopyMonitor {
     async fn check_copies(&mut self, claims: &NodeClaims) -> NextCheck {
         let mut previous = std::mem::take(&mut self.settled);
         let mut reports = PendingReports::new();
+        self.mounted_files.retain(|name, _| claims.mounted.contains(name));
 
         for claim in claims.copies.iter() {
             let is_mounted = claims.mounted.contains(&claim.name);
@@ -116,7 +126,7 @@ impl CopyMonitor {
                 continue;
             }
 
-            let next_check = match self.check_copy(claim, is_mounted, &mut reports).await {
+            let next_check = match self.check_copy(&input, &mut reports).await {
                 Ok(next_check) => next_check,
                 // The pending reports stay as they are until the engine returns.
                 Err(ExecutorError::Unreachable { .. }) => return NextCheck::Soon,
@@ -126,7 +136,16 @@ impl CopyMonitor {
                         error = %swarm_types::error_chain::chain(&error),
                         "the condition of a volume is unknown"
                     );
-                    if error.is_temporary() { NextCheck::Soon } else { NextCheck::OnChange }
+
+                    // The copy may have files by now.
+                    if claim.is_blank == Some(true) {
+                        reports.insert(claim.name.clone(), report(claim, claim.condition, false));
+                        NextCheck::Soon
+                    } else if error.is_temporary() {
+                        NextCheck::Soon
+                    } else {
+                        NextCheck::OnChange
+                    }
                 }
             };
             if next_check == NextCheck::OnChange {
@@ -145,34 +164,76 @@ impl CopyMonitor {
     }
 
     async fn check_copy(
-        &self,
-        claim: &ClaimedCopy,
-        is_mounted: bool,
+        &mut self,
+        input: &CheckInput,
         reports: &mut PendingReports,
     ) -> Result<NextCheck, ExecutorError> {
-        let data = self.executor.local_data();
-        let observed = data.observe_copy(&claim.name).await?;
+        let CheckInput { claim, is_mounted } = input;
+        let Some(observed) = self.observer.observe(input).await.transpose()? else {
+            return Ok(NextCheck::Soon);
+        };
         let claim_with_pending = with_pending_condition(claim, &self.reports_tx.borrow());
-        let verdict = judge_copy(&claim_with_pending, observed, is_mounted);
+        let verdict = judge_copy(&claim_with_pending, observed, *is_mounted);
 
         // A failed write must prevent the report, or the next check would find a loss.
         if let Some(marker) = verdict.new_marker {
-            data.mark_volume(&claim.name, marker).await?;
+            self.executor.local_data().mark_volume(&claim.name, marker).await?;
         }
 
         let condition = verdict.condition;
-        if should_report(claim, condition) {
-            let report =
-                CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition };
-            reports.insert(claim.name.clone(), report);
+        let blank = self.check_blank(input, observed, condition).await?;
+        let is_blank = blank == BlankVerdict::Blank;
+
+        // A pending report may be on its way into the record.
+        let is_blank_pending =
+            self.reports_tx.borrow().get(&claim.name).is_some_and(|report| report.is_blank);
+        let is_blank_new = is_blank != (claim.is_blank == Some(true));
+        if should_report(claim, condition) || is_blank_new || (is_blank_pending && !is_blank) {
+            reports.insert(claim.name.clone(), report(claim, condition, is_blank));
             return Ok(NextCheck::Soon);
         }
 
         // A lost or importing copy may return without an event, which matters if it is current.
         let may_return = condition == CopyCondition::Lost || observed == CopyObservation::Importing;
         match claim.role {
-            CopyRole::Current if may_return => Ok(NextCheck::Soon),
+            CopyRole::Current if may_return || blank == BlankVerdict::Undecided => {
+                Ok(NextCheck::Soon)
+            }
             _ => Ok(NextCheck::OnChange),
         }
     }
+
+    /// Also watches each copy that the managers take for one without files.
+    async fn check_blank(
+        &mut self,
+        CheckInput { claim, is_mounted }: &CheckInput,
+        observed: CopyObservation,
+        condition: CopyCondition,
+    ) -> Result<BlankVerdict, ExecutorError> {
+        let files = match observed.is_empty() {
+            Some(is_empty) if *is_mounted => Some(self.record_mounted_files(&claim.name, is_empty)),
+            _ => None,
+        };
+        let verdict = judge_blank(claim, condition, files, Instant::now());
+        let is_empty = condition == CopyCondition::Empty && observed.is_empty() == Some(true);
+        if verdict != BlankVerdict::Blank && !is_empty {
+            return Ok(verdict);
+        }
+
+        let is_watched = self.executor.local_data().watch_blank_copy(&claim.name).await?;
+        Ok(if is_watched { verdict } else { BlankVerdict::NotBlank })
+    }
+
+    fn record_mounted_files(&mut self, name: &str, is_empty: bool) -> MountedFiles {
+        let first_check = MountedFiles::NoneSince(Instant::now());
+        let files = self.mounted_files.entry(name.to_owned()).or_insert(first_check);
+        if !is_empty {
+            *files = MountedFiles::Found;
+        }
+        *files
+    }
+}
+
+fn report(claim: &ClaimedCopy, condition: CopyCondition, is_blank: bool) -> CopyReport {
+    CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition, is_blank }
 }

@@ -8,8 +8,25 @@ use swarm_types::{
 
 const NAME: &str = "data";
 
-/// Each task mounts the volume.
+fn claim(condition: CopyCondition, is_blank: Option<bool>) -> ClaimedCopy {
+    ClaimedCopy {
+        name: NAME.into(),
+        recorded_at: Timestamp::default(),
+        role: CopyRole::Current,
+        condition,
+        is_protected: true,
+        is_exclusive: false,
+        is_blank,
+    }
+}
+
 async fn assign(fixture: &mut Fixture, condition: CopyCondition, tasks: &[AssignedTask]) {
+    send_claims(fixture, &[claim(condition, None)], tasks).await;
+    fixture.settle().await;
+}
+
+/// Each task mounts the volume.
+async fn send_claims(fixture: &mut Fixture, claims: &[ClaimedCopy], tasks: &[AssignedTask]) {
     let mut spec = spec(1, 0);
     let mount = Mount {
         kind: MountType::Volume,
@@ -18,24 +35,30 @@ async fn assign(fixture: &mut Fixture, condition: CopyCondition, tasks: &[Assign
         ..Mount::default()
     };
     spec.template.container_spec.as_mut().expect("a container").mounts.push(mount);
-    let claim = ClaimedCopy {
-        name: NAME.into(),
-        recorded_at: Timestamp::default(),
-        role: CopyRole::Current,
-        condition,
-        is_protected: true,
-        is_exclusive: false,
-    };
     fixture.generation += 1;
     let empty = Assignment::empty(None, Generation::of(fixture.generation));
     let assignment = Assignment {
         specs: vec![spec],
         tasks: tasks.to_vec(),
-        claims: Some(vec![claim].into()),
+        claims: Some(claims.into()),
         ..empty
     };
     fixture.worker.assign(assignment).await.expect("the worker accepts the assignment");
-    fixture.settle().await;
+}
+
+/// Returns the condition in the pending report after this time, and whether it says blank.
+async fn report_after(fixture: &Fixture, delay_ms: u64) -> Option<(CopyCondition, bool)> {
+    tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+    let reports = fixture.worker.copy_reports_rx.borrow();
+    reports.get(NAME).map(|report| (report.condition, report.is_blank))
+}
+
+/// Runs the first task on an empty volume.
+async fn mount_empty_volume(is_blank: Option<bool>) -> Fixture {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.install_volume(NAME, 0);
+    send_claims(&mut fixture, &[claim(CopyCondition::Present, is_blank)], &[task(1)]).await;
+    fixture
 }
 
 async fn reported(fixture: &Fixture) -> Option<CopyCondition> {
@@ -114,4 +137,59 @@ async fn a_successor_is_rejected_before_its_volumes_arrive() {
         .assign(&[AssignedTask { awaits_volumes: true, ..desired(TaskState::Ready, &task(1)) }])
         .await;
     fixture.reaches(task(1).id, TaskState::Rejected).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mounted_copy_is_blank_after_a_delay_and_until_its_first_file() {
+    let fixture = mount_empty_volume(Some(false)).await;
+    assert_eq!(report_after(&fixture, 3000).await, None);
+    assert_eq!(report_after(&fixture, 4000).await, Some((CopyCondition::Present, true)));
+
+    fixture.engine.set_volume_writes(NAME, 1);
+    assert_eq!(report_after(&fixture, 10).await, Some((CopyCondition::Present, false)));
+
+    // The task deletes its file.
+    fixture.engine.set_volume_writes(NAME, 0);
+    assert_eq!(report_after(&fixture, 120_000).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manager_that_stores_no_blank_copies_gets_no_report() {
+    let fixture = mount_empty_volume(None).await;
+
+    assert_eq!(report_after(&fixture, 120_000).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blank_copy_is_empty_only_after_the_end_of_its_container() {
+    for (last_writes, expected) in
+        [(0, (CopyCondition::Empty, true)), (1, (CopyCondition::Present, false))]
+    {
+        let mut fixture = mount_empty_volume(Some(true)).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
+        fixture.engine.state().stop_hangs = true;
+        let claims = [claim(CopyCondition::Present, Some(true))];
+        send_claims(&mut fixture, &claims, &[desired(TaskState::Shutdown, &task(1))]).await;
+        assert_eq!(report_after(&fixture, 5000).await, None);
+
+        fixture.engine.set_volume_writes(NAME, last_writes);
+        fixture.engine.state().stop_hangs = false;
+        fixture.reaches(task(1).id, TaskState::Shutdown).await;
+
+        assert_eq!(report_after(&fixture, 10).await, Some(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_plugin_does_not_delay_the_report_of_a_first_file() {
+    let mut fixture = mount_empty_volume(Some(true)).await;
+    fixture.engine.hang_volume("archive");
+    let blank = claim(CopyCondition::Present, Some(true));
+    let hanging = ClaimedCopy { name: "archive".into(), ..claim(CopyCondition::Present, None) };
+    send_claims(&mut fixture, &[hanging, blank], &[task(1)]).await;
+    assert_eq!(report_after(&fixture, 5000).await, None);
+
+    fixture.engine.set_volume_writes(NAME, 1);
+
+    assert_eq!(report_after(&fixture, 10).await, Some((CopyCondition::Present, false)));
 }

@@ -45,6 +45,12 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
             let is_exclusive = role == CopyRole::Current
                 && condition != CopyCondition::Exempt
                 && copy.is_some_and(|copy| has_exclusive_claim(&records, &volume.name, copy));
+            let is_blank = match copy {
+                Some(copy) if role != CopyRole::Expected && may_be_blank(volume, copy) => {
+                    Some(copy.is_blank)
+                }
+                _ => None,
+            };
 
             by_node.entry(node).or_default().push(ClaimedCopy {
                 name: volume.name.clone(),
@@ -53,6 +59,7 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
                 condition,
                 is_protected,
                 is_exclusive,
+                is_blank,
             });
         };
 
@@ -89,6 +96,11 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
     }
 
     by_node
+}
+
+/// A move or a restore may replace the files, and the node does not watch a kept copy.
+fn may_be_blank(volume: &Volume, copy: &VolumeCopy) -> bool {
+    copy.state == CopyState::InUse && volume.move_id.is_none()
 }
 
 /// A service that accepts any copy also accepts any writer.
@@ -173,7 +185,7 @@ pub fn record_conditions(
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
 
-    for CopyReport { name, recorded_at, condition } in reports {
+    for CopyReport { name, recorded_at, condition, is_blank } in reports {
         let Some(volume) = state.volumes().named(name) else { continue };
         let Some(copy) = volume.copies.get(&node) else { continue };
 
@@ -193,12 +205,40 @@ pub fn record_conditions(
 
         let is_forgotten = *condition == CopyCondition::Lost
             && judge_loss(&records, volume, copy) == LossVerdict::Forget;
+        let is_usable = matches!(condition, CopyCondition::Present | CopyCondition::Empty);
+        let is_blank = *is_blank && is_usable && may_be_blank(volume, copy);
 
         let copies = &mut records.edit(name).copies;
         if is_forgotten {
             copies.remove(&node);
         } else {
-            copies.entry(node).and_modify(|copy| copy.condition = *condition);
+            copies.entry(node).and_modify(|copy| {
+                copy.condition = *condition;
+                copy.is_blank = is_blank;
+            });
+        }
+    }
+
+    records.changes()
+}
+
+/// Counts the blank copies of these nodes as copies with files, until the nodes report them again.
+///
+/// For example, n1 opens a new session. Its task may have written during the gap, and its agent or
+/// its manager may now be one that cannot report the first file.
+#[must_use]
+pub fn withdraw_blank_reports(state: &State, nodes: &BTreeSet<NodeId>) -> Vec<Change> {
+    if nodes.is_empty() {
+        return Vec::new();
+    }
+
+    let mut records = VolumeRecords::new(state);
+    for volume in state.volumes().iter() {
+        for (node, copy) in &volume.copies {
+            if copy.is_blank && nodes.contains(node) {
+                let copies = &mut records.edit(&volume.name).copies;
+                copies.entry(*node).and_modify(|copy| copy.is_blank = false);
+            }
         }
     }
 
@@ -246,7 +286,9 @@ pub fn release_unused_copies(state: &State) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
 
     for volume in state.volumes().iter() {
-        let is_released = volume.copies.values().any(has_had_data)
+        let had_data = volume.copies.values().any(has_had_data);
+        let has_blank_copy = volume.copies.values().any(|copy| copy.is_blank);
+        let is_released = (had_data || has_blank_copy)
             && !is_sticky_record(state, volume)
             && find_user(&records, volume).is_none();
         if !is_released {
@@ -256,7 +298,10 @@ pub fn release_unused_copies(state: &State) -> Vec<Change> {
         let copies = &mut records.edit(&volume.name).copies;
         copies.retain(|_, copy| copy.condition != CopyCondition::Lost);
         for copy in copies.values_mut() {
-            copy.condition = CopyCondition::default();
+            copy.is_blank = false;
+            if had_data {
+                copy.condition = CopyCondition::default();
+            }
         }
     }
 

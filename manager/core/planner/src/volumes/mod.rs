@@ -61,7 +61,7 @@ pub use commands::{
 };
 pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
-    unsettled_copies,
+    unsettled_copies, withdraw_blank_reports,
 };
 pub use members::has_backup_name;
 pub use missing_data::{advise_restore, backup_of, last_awaited_backup};

@@ -95,6 +95,9 @@ impl<'a> VolumeRecords<'a> {
         for name in &volume_move.all_volumes() {
             let volume = self.edit(name);
             volume.move_id = move_id;
+            for copy in volume.copies.values_mut() {
+                copy.is_blank = false;
+            }
 
             // The final pass leaves its attempt on the source. The agent then starts no task there
             // for an older record.

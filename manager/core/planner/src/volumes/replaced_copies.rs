@@ -46,6 +46,9 @@ pub fn record_replacement(
         return;
     }
 
+    // The node no longer reports a first file in it.
+    copy.is_blank = false;
+
     let replacement = CopyReplacement { at: now, by, successor, is_settled: false };
     copy.replacement = Some(match copy.condition {
         CopyCondition::Unchecked | CopyCondition::Present => replacement,

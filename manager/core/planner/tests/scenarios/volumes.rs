@@ -3,6 +3,7 @@
 mod anonymous;
 mod backup_turns;
 mod backups;
+mod blank_copies;
 mod claims;
 mod defaults;
 mod gaps;

@@ -37,7 +37,8 @@ fn problems(world: &World) -> Vec<String> {
 fn report(world: &mut World, node: &str, condition: CopyCondition) {
     let node = world.node_id(node);
     let claim = claimed_copies(&world.state)[&node][0].clone();
-    let report = CopyReport { name: claim.name, recorded_at: claim.recorded_at, condition };
+    let report =
+        CopyReport { name: claim.name, recorded_at: claim.recorded_at, condition, is_blank: false };
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
 }
 
