@@ -28,7 +28,7 @@ pub(super) fn pretty(service: &Service, now: Timestamp) -> String {
     if let Some(status) = &service.update_status {
         update_status(&mut out, status, now);
     }
-    placement(&mut out, task);
+    placement(&mut out, service);
 
     if let Some(config) = &spec.update_config {
         update_config(&mut out, "UpdateConfig:", "Update order:      ", config);
@@ -90,14 +90,17 @@ fn update_status(out: &mut LineWriter, status: &UpdateStatus, now: Timestamp) {
     out.line(&format!(" Message:\t{}", describe_update(status)));
 }
 
-fn placement(out: &mut LineWriter, task: &TaskSpec) {
+fn placement(out: &mut LineWriter, service: &Service) {
     out.line("Placement:");
-    let Some(placement) = &task.placement else {
+    let Some(placement) = &service.spec.task_template.placement else {
         return;
     };
 
     if !placement.constraints.is_empty() {
         out.line(&format!(" Constraints:\t[{}]", placement.constraints.join(" ")));
+    }
+    for (tie, hosts) in &service.homes {
+        out.line(&format!(" Home:		{} (restored there; replaces {tie})", hosts.join(", ")));
     }
 
     let preferences: Vec<String> = placement

@@ -19,6 +19,8 @@ impl Release {
 
     pub const V0_3: Self = Self::new(0, 3);
 
+    pub const V0_4: Self = Self::new(0, 4);
+
     /// The first release with `stack deploy --compose`.
     pub const COMPOSE: Self = Self::V0_2;
 

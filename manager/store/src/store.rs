@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 use swarm_state::{Batch, Change, Cluster, Conflict, Event, Key, Object, Requirement, State};
 use swarm_types::{
-    Actor, NodeId, RemoteManager, Version,
+    Actor, NodeId, NodeState, RemoteManager, Version,
     limits::{BATCH_BYTES_MAX, OPERATOR_BATCH_BYTES_MAX},
     msgpack::MessagePack as _,
 };
@@ -338,6 +338,17 @@ impl Store {
             return Ok(());
         }
 
+        // The members are listed again, because another leader may have added one during the
+        // queries.
+        let mut peers = self.peers();
+        if requirement.ignores_lost_managers() {
+            peers.retain(|peer| {
+                let has_responded = versions.get(&peer.raft_id).is_some_and(Option::is_some);
+                let node = state.node(peer.node_id);
+                has_responded || node.is_none_or(|node| node.api.status.state != NodeState::Down)
+            });
+        }
+
         let member = |peer: Peer| {
             let hostname = state
                 .node(peer.node_id)
@@ -348,9 +359,7 @@ impl Store {
                 version: versions.remove(&peer.raft_id).flatten(),
             }
         };
-        // The members are listed again, because another leader may have added one during the
-        // queries.
-        let members: Vec<_> = self.peers().into_iter().map(member).collect();
+        let members: Vec<_> = peers.into_iter().map(member).collect();
         version_gate::check_members(requirement, &members).map_err(Box::new)?;
 
         let stored = state.cluster().ok_or(ProposeError::NotLeader(None))?;

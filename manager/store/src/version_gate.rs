@@ -8,6 +8,8 @@
 //! Invariants:
 //! - The minimum is in the state and never decreases, so a new leader or a manager that is down
 //!   blocks no feature in use.
+//! - A restore needs no response from a manager whose node is down
+//!   ([`Requirement::ignores_lost_managers`]).
 //! - The leader adds no member below the minimum. One lock serializes joins and the gate.
 //! - A manager stops when its snapshot or its log has a minimum above its release, because it would
 //!   ignore or drop data.

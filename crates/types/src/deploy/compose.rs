@@ -1,6 +1,6 @@
 //! Marks the services that were deployed with `--compose`.
 
-use crate::{Labels, NodeId, Release, TaskSpec};
+use crate::{Labels, Release};
 
 /// The revisions of a stack hold the label, so a plan shows a change of the mode, and a rollback
 /// restores it.
@@ -12,15 +12,9 @@ pub const DETECTED_PORT_LABEL: &str = "swarm.detected-port";
 pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
 
 /// Starts a *tie*: the constraint that keeps a service with its binds or its host. A worker chooses
-/// its host name, but not its id.
+/// its host name, but not its id. After a restore the tie stands for another node, so read it with
+/// the planner's `SpecConstraints`.
 pub const NODE_CONSTRAINT: &str = "node.id==";
-
-/// Returns the node that the constraints name by its id.
-#[must_use]
-pub fn tied_node(template: &TaskSpec) -> Option<NodeId> {
-    let constraints = &template.placement.as_ref()?.constraints;
-    constraints.iter().find_map(|text| text.strip_prefix(NODE_CONSTRAINT)?.parse().ok())
-}
 
 /// Marks the labels of a service as those of a Compose project.
 pub fn add_compose_labels(labels: &mut Labels) {

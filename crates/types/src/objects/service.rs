@@ -4,6 +4,7 @@ use crate::{
     Labels, Nanos, ServiceId, TaskSpec, Timestamp, Version, is_default, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A service as the API shows it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub struct Service {
     /// The client that last changed the spec. Empty if the audit log was off.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub updated_by: String,
+    /// The constraints that stand for other hosts since a restore, each with those hosts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

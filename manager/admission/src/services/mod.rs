@@ -35,6 +35,7 @@ use swarm_planner::{
     rollbacks::rollback_versions,
     sidecars::{SidecarError, check_sidecar_pairs},
     unfinished_updates::{carry_over_update, list_fallbacks},
+    volume_moves::end_renamed_homes,
     volumes::{
         SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers, track_writers,
     },
@@ -153,8 +154,12 @@ impl StatefulSteps for CreateService {
         ResolvedCreation { spec, limited_author, warning }: Self::Resolved,
     ) -> ApiResult<WritePlan<Self::Output>> {
         let versions = choose_versions(state, None, &spec, self.step.as_ref());
+        let is_rollback = matches!(self.step, Some(StackStep::Restore(..)));
+        let ended_homes = if is_rollback { None } else { end_renamed_homes(state, None, &spec) };
+
         let (id, mut changes) =
             new_service_with(spec, versions, crate::now(), &mut rand::random::<[u8; 16]>);
+        changes.extend(ended_homes);
         set_registry_auth(&mut changes, self.auth.clone());
         set_limited_author(&mut changes, limited_author);
         track_writers(state, &mut changes, self.connection);
@@ -385,6 +390,12 @@ impl StatefulSteps for UpdateService {
         let keeps_rotation =
             previous.is_some_and(|previous| restored.as_ref() != Some(&previous.payload_versions));
 
+        let ended_homes = if self.is_rollback() {
+            None
+        } else {
+            end_renamed_homes(state, Some(&service.current.spec), &spec)
+        };
+
         // A rollback whose spec has gained limits, constraints or a rotation is stored as an
         // update.
         let is_exact_rollback =
@@ -403,6 +414,7 @@ impl StatefulSteps for UpdateService {
                 &mut rand::random::<[u8; 16]>,
             )
         };
+        changes.extend(ended_homes);
         set_registry_auth(&mut changes, auth);
         set_limited_author(&mut changes, limited_author);
 

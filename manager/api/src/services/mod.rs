@@ -30,7 +30,7 @@ use swarm_planner::{
     canary::{canary_status, promote_canary},
     commands::remove_service,
     service_status::service_status,
-    specs::insert_defaults,
+    specs::{SpecConstraints, insert_defaults},
 };
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
@@ -77,6 +77,7 @@ fn to_api(view: &View, service: &swarm_state::Service) -> Service {
     let mode = view.state.effective_mode(service);
     let mut service = service.to_api();
     service.spec.mode = mode;
+    service.homes = SpecConstraints::of(&service.spec).describe_homes(&view.state);
 
     for spec in service.previous_spec.iter_mut().chain([&mut service.spec]) {
         view.redact(&mut spec.task_template);

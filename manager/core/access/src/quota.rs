@@ -12,7 +12,7 @@ use swarm_planner::{
     canary::canary_count,
     pending_rollbacks::pending_rollback,
     service_status::{job_size, replicas},
-    specs::parse_constraints,
+    specs::SpecConstraints,
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
@@ -533,11 +533,7 @@ fn count_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     } else if let Some((concurrent, total)) = spec.mode.replicated_job.as_ref().map(job_size) {
         if concurrent == 0 { total } else { concurrent.min(total) }
     } else {
-        let constraints = spec
-            .task_template
-            .placement
-            .as_ref()
-            .and_then(|placement| parse_constraints(&placement.constraints).ok());
+        let constraints = SpecConstraints::of(spec).resolve(state).ok();
         state
             .nodes()
             .filter(|node| constraints.iter().flatten().all(|constraint| constraint.matches(node)))

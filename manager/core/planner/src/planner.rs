@@ -93,7 +93,7 @@ impl Planner {
     pub fn new(state: &State) -> Self {
         let mut planner = Self {
             applied: state.applied(),
-            templates: Templates::default(),
+            templates: Templates::of(state),
             views: BTreeMap::new(),
             loads: Loads::default(),
             globals: BTreeSet::new(),
@@ -129,9 +129,6 @@ impl Planner {
         };
         planner.dirty_set.all = true;
 
-        for spec in state.specs() {
-            planner.templates.insert(spec);
-        }
         for node in state.nodes() {
             planner.loads.set_node(node.api.id, Some(Arc::clone(node)));
         }
@@ -166,6 +163,7 @@ impl Planner {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
             self.mark_absences(event);
+            self.observe_homes(event, state);
             if let Some(Object::Task(task)) = &event.new
                 && is_reclaimable(state, task)
             {
@@ -190,7 +188,7 @@ impl Planner {
                     state,
                 ),
                 (Key::Spec(_), _, Some(Object::Spec(spec))) => {
-                    self.templates.insert(spec);
+                    self.templates.insert(state, spec);
                     self.dirty_set.specs.insert(spec.id);
                 }
                 (Key::Spec(id), ..) => specs_gone.push(*id),
@@ -422,6 +420,22 @@ impl Planner {
         );
         pass.reboots = reboots;
         ask(&mut pass);
+    }
+
+    /// The templates hold resolved constraints. A policy decides whether a tie has its home.
+    fn observe_homes(&mut self, event: &Event, state: &State) {
+        let affects_ties = match (&event.key, &event.old, &event.new) {
+            (_, Some(Object::Cluster(old)), Some(Object::Cluster(new))) => old.homes != new.homes,
+            (Key::Cluster | Key::StackPolicy(_), ..) => {
+                state.cluster().is_some_and(|cluster| !cluster.homes.is_empty())
+            }
+            _ => false,
+        };
+
+        if affects_ties {
+            state.specs().for_each(|spec| self.templates.insert(state, spec));
+            self.invalidate();
+        }
     }
 
     /// An absence also ends with a change of a volume. The wait for a node may depend on another

@@ -27,6 +27,8 @@ pub enum Feature {
     AnonymousVolumes,
     /// An older manager would restore only the first member.
     MemberRestore,
+    /// An older manager would drop the home, and tie its services to the lost node again.
+    Homes,
 }
 
 /// This build must not use the state, because it would ignore or drop a part of it.
@@ -40,6 +42,15 @@ pub struct NewerState(Release);
 impl Requirement {
     pub const ANONYMOUS_VOLUMES: Self =
         Self { release: Release::V0_3, feature: Feature::AnonymousVolumes };
+
+    pub const HOMES: Self = Self { release: Release::V0_4, feature: Feature::Homes };
+
+    /// Whether the gate ignores a silent manager whose node is down. The loss of that host is the
+    /// reason for the restore that needs a home. If it returns with an older release, it stops.
+    #[must_use]
+    pub fn ignores_lost_managers(&self) -> bool {
+        self.feature == Feature::Homes
+    }
 
     /// Whether a batch with the feature passes the gate without a query of the managers.
     #[must_use]
@@ -119,10 +130,18 @@ impl Requirement {
             _ => None,
         });
 
+        let homes = batch.changes.iter().filter_map(|change| match change {
+            Change::Put { object: Object::Cluster(cluster), .. } if !cluster.homes.is_empty() => {
+                Some(Self::HOMES)
+            }
+            _ => None,
+        });
+
         tables
             .chain(labels)
             .chain(settings)
             .chain(fields)
+            .chain(homes)
             .filter(|requirement| !requirement.is_met(state))
             .max_by_key(|requirement| requirement.release)
     }
@@ -150,6 +169,7 @@ impl fmt::Display for Feature {
             Self::DnsZone(provider) => write!(f, "a DNS zone at {provider}"),
             Self::AnonymousVolumes => f.write_str("an anonymous volume that belongs to a slot"),
             Self::MemberRestore => f.write_str("the restore of all members of a service"),
+            Self::Homes => f.write_str("the restore of a tied service on another node"),
         }
     }
 }

@@ -27,6 +27,7 @@ impl Service {
             service_status: None,
             job_status: self.job,
             updated_by: self.updated_by.clone(),
+            homes: Default::default(),
         }
     }
 }

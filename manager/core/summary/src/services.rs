@@ -7,12 +7,12 @@ use crate::{
 use serde::Serialize;
 use swarm_access::{View, resolve};
 use swarm_health::{Health, image_name, limits, reservations};
-use swarm_planner::{cron::schedule_status, volumes::volume_uses};
+use swarm_planner::{cron::schedule_status, specs::SpecConstraints, volumes::volume_uses};
 use swarm_state::Service;
 use swarm_types::{
-    Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, Timestamp, UpdateState,
-    access::stack_of, autoscale::AutoscalePolicy, bound_ports::BoundPort, host_access::HostOption,
-    schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
+    Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, ServiceSpec, Timestamp,
+    UpdateState, access::stack_of, autoscale::AutoscalePolicy, bound_ports::BoundPort,
+    host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
 };
 
 /// A run of a job on 1,000 nodes would otherwise fill the page.
@@ -183,11 +183,22 @@ pub fn detail(
             .collect(),
         limits: limits(&template),
         reservations: reservations(&template),
-        constraints: template.placement.unwrap_or_default().constraints,
+        constraints: describe_constraints(view, spec),
         networks: references(Kind::Network),
         secrets: references(Kind::Secret),
         configs: references(Kind::Config),
     })
+}
+
+fn describe_constraints(view: &View, spec: &ServiceSpec) -> Vec<String> {
+    let homes = SpecConstraints::of(spec).describe_homes(&view.state);
+    let texts = spec.task_template.placement.iter().flat_map(|placement| &placement.constraints);
+
+    let described = texts.map(|text| match homes.get(text) {
+        Some(hosts) => format!("{text} (restored on {})", hosts.join(", ")),
+        None => text.clone(),
+    });
+    described.collect()
 }
 
 /// Keeps the newest tasks of each run, and prefers those with an error.

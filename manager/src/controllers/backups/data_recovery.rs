@@ -1,9 +1,9 @@
 //! Starts the restores that a restored cluster needs, and says in the records why data is not back.
-//! It also lets restored members start, in their order.
+//! It also lets restored members start, in their order, and deletes the unused homes of ties.
 
 use crate::controllers::driver::{Controller, LeaderTerm, PassResult};
 use std::time::Duration;
-use swarm_planner::volume_moves::advance_data_recovery;
+use swarm_planner::volume_moves::{advance_data_recovery, delete_unused_homes};
 use swarm_state::{Batch, Event, Key, Object, Volume};
 use swarm_store::ProposeError;
 use swarm_types::Actor;
@@ -14,6 +14,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(in crate::controllers) struct DataRecovery {
     is_data_missing: bool,
+    has_homes: bool,
 }
 
 impl Controller for DataRecovery {
@@ -23,20 +24,30 @@ impl Controller for DataRecovery {
     fn wakes_on(&self, event: &Event) -> bool {
         let misses_data = match &event.new {
             Some(Object::Volume(volume)) => has_missing_copy(volume),
-            Some(Object::Cluster(cluster)) => !cluster.lost_hosts.is_empty(),
+            Some(Object::Cluster(cluster)) => {
+                !cluster.lost_hosts.is_empty() || !cluster.homes.is_empty()
+            }
             _ => false,
         };
         let affects_restores =
             matches!(event.key, Key::Node(_) | Key::Service(_) | Key::VolumeMove(_));
-        misses_data || (self.is_data_missing && affects_restores)
+        let may_release_home = event.new.is_none()
+            && matches!(event.key, Key::Spec(_) | Key::Volume(_) | Key::StackRevision(_));
+
+        misses_data
+            || (self.is_data_missing && affects_restores)
+            || (self.has_homes && may_release_home)
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
         let state = store.state();
         self.is_data_missing = state.volumes().iter().any(|volume| has_missing_copy(volume))
             || state.cluster().is_some_and(|cluster| !cluster.lost_hosts.is_empty());
+        self.has_homes = state.cluster().is_some_and(|cluster| !cluster.homes.is_empty());
 
-        let batches = advance_data_recovery(&state, crate::now(), &mut rand::random::<[u8; 16]>);
+        let mut batches =
+            advance_data_recovery(&state, crate::now(), &mut rand::random::<[u8; 16]>);
+        batches.extend(delete_unused_homes(&state).map(|change| vec![change]));
         for changes in batches {
             match store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await {
                 Ok(_) => {}

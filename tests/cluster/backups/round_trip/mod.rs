@@ -225,6 +225,10 @@ impl Sites {
         let ties =
             BTreeSet::from_iter(specs.split('"').filter(|text| text.starts_with("node.id==")));
         ensure!(ties.len() == usize::from(project.is_compose), "{} has {ties:?}", project.name);
+
+        // The tie still names the lost node, so each tied service shows its home.
+        let has_home = specs.contains("\"Homes\"");
+        ensure!(has_home == project.is_compose, "{} has these specs: {specs}", project.name);
         Ok(())
     }
 

@@ -14,12 +14,12 @@ use super::{
 use crate::{client, data::write_sticky, host::volumes::SimulatedVolumes, topology::node_id};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::service_status::replicas;
+use swarm_planner::{service_status::replicas, specs::SpecConstraints};
 use swarm_state::{CopyState, State, Task};
 use swarm_types::{
     Availability, NodeId, STACK_LABEL, TaskId, TaskState,
     anonymous_volumes::ANONYMOUS_LABEL,
-    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT, tied_node},
+    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT},
     members::UNHEALTHY_LABEL,
     restart::RESTART_LABEL,
     volumes::{STICKY_LABEL, WRITERS_LABEL},
@@ -125,7 +125,7 @@ fn has_reason_to_end(state: &State, name: &str, task: &Task) -> bool {
 
 fn list_ties(state: &State) -> BTreeSet<Option<NodeId>> {
     let services = SERVICES.iter().filter_map(|name| state.service_named(name));
-    services.map(|service| tied_node(&service.current.spec.task_template)).collect()
+    services.map(|service| SpecConstraints::of(&service.current.spec).tied_node(state)).collect()
 }
 
 /// Returns the index of the host of the project, unless that is at another site.

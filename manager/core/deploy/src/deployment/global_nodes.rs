@@ -5,7 +5,7 @@
 //! a node does. If no node has the label, it needs none.
 
 use std::collections::BTreeSet;
-use swarm_planner::{orchestrator::nodes_excluded_by_affinity, specs::parse_constraints};
+use swarm_planner::{orchestrator::nodes_excluded_by_affinity, specs::SpecConstraints};
 use swarm_state::{Node, Service, State};
 use swarm_types::{Availability, NodeId, NodeState};
 
@@ -46,10 +46,7 @@ impl GlobalNodes {
 
 /// Leaves out a node that has never connected, because it has no description to match.
 fn list_matching_nodes<'a>(state: &'a State, service: &Service) -> Vec<&'a Node> {
-    let placement = service.current.spec.task_template.placement.as_ref();
-    let constraints = placement
-        .and_then(|placement| parse_constraints(&placement.constraints).ok())
-        .unwrap_or_default();
+    let constraints = SpecConstraints::of(&service.current.spec).resolve(state).unwrap_or_default();
     let excluded = nodes_excluded_by_affinity(state, service);
 
     state

@@ -10,7 +10,10 @@ use super::{
     inventory::{Inventory, owner_name},
 };
 use std::path::Path;
-use swarm_planner::volumes::{has_anonymous_data, take_over_volumes};
+use swarm_planner::{
+    specs::SpecConstraints,
+    volumes::{has_anonymous_data, take_over_volumes},
+};
 use swarm_state::Task;
 use swarm_types::{
     RestartCondition, ServiceSpec,
@@ -18,7 +21,7 @@ use swarm_types::{
         ANONYMOUS_LABEL, AnonymousOwner, VolumesByTarget, anonymous_label, has_other_mount,
     },
     claims::{DISPOSABLE_LABEL, DataClaim, declared_targets},
-    deploy::{StackSpec, tied_node},
+    deploy::StackSpec,
     restart::{NODE_WAIT_LABEL, RESTART_LABEL, RestartRules},
     sidecar::is_sidecar,
 };
@@ -151,7 +154,7 @@ pub(super) fn describe_losses(inventory: &Inventory<'_>, stack: &StackSpec) -> V
         let is_replaced = rules.condition != RestartCondition::None;
         if is_replaced
             && !has_home
-            && tied_node(&spec.task_template).is_none()
+            && SpecConstraints::of(spec).tied_node(inventory.state).is_none()
             && owner_name(spec) == spec.name
         {
             movable.push(spec.name.as_str());

@@ -13,7 +13,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
 use swarm_planner::{
-    specs::Constraint,
+    specs::{Constraint, SpecConstraints},
     volumes::{has_anonymous_data, slot_holders},
 };
 use swarm_state::{State, Task, VolumeCopy};
@@ -22,10 +22,7 @@ use swarm_types::{
     access::stack_of,
     anonymous_volumes::{AnonymousOwner, VolumesByTarget, anonymous_label},
     claims::{Storage, is_bind_path},
-    deploy::{
-        ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest,
-        tied_node,
-    },
+    deploy::{ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest},
     sidecar::primary_name,
 };
 
@@ -162,13 +159,10 @@ impl<'a> Inventory<'a> {
         let host_uses = HostUses::new(view, spec, &deployed);
 
         let allowed_nodes = spec.services.iter().map(|service| {
-            let placement = &service.spec.task_template.placement;
-            let own =
-                placement.iter().flat_map(|placement| &placement.constraints).map(String::as_str);
             // Admission reports a malformed one.
-            let texts =
-                own.chain(admission.iter().flat_map(|admission| admission.required_constraints()));
-            let constraints = Vec::from_iter(texts.filter_map(|text| Constraint::parse(text).ok()));
+            let mut constraints = SpecConstraints::of(&service.spec).resolve_in_file(state);
+            let required = admission.iter().flat_map(|admission| admission.required_constraints());
+            constraints.extend(required.filter_map(|text| Constraint::parse(text).ok()));
 
             let uses = host_uses.tying(&service.spec);
             let addresses = BTreeSet::from_iter(uses.filter_map(|own| own.address(state)));
@@ -185,7 +179,7 @@ impl<'a> Inventory<'a> {
             state,
             stack,
             project,
-            deployed_host: find_deployed_host(&host_uses, &deployed),
+            deployed_host: find_deployed_host(state, &host_uses, &deployed),
             deployed,
             compose_mounts: Vec::new(),
             compose_services: BTreeSet::new(),
@@ -411,7 +405,7 @@ impl<'a> Inventory<'a> {
 
     /// Returns the node to which an earlier deployment has tied the service.
     pub(super) fn deployed_node(&self, service: &ServiceSpec) -> Option<NodeId> {
-        tied_node(&self.deployed.get(&*owner_name(service))?.task_template)
+        SpecConstraints::of(self.deployed.get(&*owner_name(service))?).tied_node(self.state)
     }
 
     /// Returns the node that a service with a use of the host should join. Returns `None` for
@@ -449,10 +443,14 @@ impl<'a> Inventory<'a> {
     }
 }
 
-fn find_deployed_host(uses: &HostUses, deployed: &BTreeMap<&str, &ServiceSpec>) -> Option<NodeId> {
+fn find_deployed_host(
+    state: &State,
+    uses: &HostUses,
+    deployed: &BTreeMap<&str, &ServiceSpec>,
+) -> Option<NodeId> {
     let mut counts = BTreeMap::<NodeId, usize>::new();
     let specs = uses.tied.keys().filter_map(|owner| deployed.get(owner.as_str()));
-    for node in specs.filter_map(|spec| tied_node(&spec.task_template)) {
+    for node in specs.filter_map(|spec| SpecConstraints::of(spec).tied_node(state)) {
         *counts.entry(node).or_default() += 1;
     }
 

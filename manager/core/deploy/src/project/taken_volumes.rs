@@ -5,12 +5,13 @@
 
 use super::mounts::{bound_path, mounts_of, source_of};
 use std::path::Path;
+use swarm_planner::specs::SpecConstraints;
 use swarm_state::State;
 use swarm_types::{
     Mount, ServiceSpec,
     access::stack_of,
     claims::{DataClaim, Storage},
-    deploy::{COMPOSE_LABEL, tied_node},
+    deploy::COMPOSE_LABEL,
     volumes::{VolumeWriters, writers_label},
 };
 
@@ -88,13 +89,13 @@ fn find_lost_bind<'a>(state: &'a State, stack: &'a str, spec: &'a ServiceSpec) -
     binds.filter(|claim| claim.writes()).map(DataClaim::source).find(|path| {
         let mut others = list_other_writers(state, stack, path);
         !is_written_by(state, stack, path)
-            && others.any(|other| has_own_folders(other) && may_share_node(spec, other))
+            && others.any(|other| has_own_folders(other) && may_share_node(state, spec, other))
     })
 }
 
 /// Another node has other files under the same path.
-pub(super) fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    match (tied_node(&one.task_template), tied_node(&other.task_template)) {
+pub(super) fn may_share_node(state: &State, one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    match (SpecConstraints::of(one).tied_node(state), SpecConstraints::of(other).tied_node(state)) {
         (Some(one), Some(other)) => one == other,
         _ => true,
     }

@@ -10,11 +10,12 @@ use super::{
     taken_volumes::{list_other_writers, may_share_node},
 };
 use std::collections::BTreeSet;
+use swarm_planner::specs::SpecConstraints;
 use swarm_types::{
     NodeId, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
     claims::{DataClaim, SHARED_LABEL, Storage},
-    deploy::{StackSpec, tied_node},
+    deploy::StackSpec,
     sidecar::primary_name,
     volumes::WRITERS_LABEL,
 };
@@ -151,7 +152,7 @@ fn explain_stack_writer(inventory: &Inventory<'_>, stack: &StackSpec) -> Option<
             }
 
             let mut others = list_other_writers(inventory.state, inventory.stack, path);
-            if others.any(|other| may_share_node(spec, other)) {
+            if others.any(|other| may_share_node(inventory.state, spec, other)) {
                 return Some(format!(
                     "service {}: another stack writes {path}, which is the `device` of {}; choose \
                      another `device`, or add `:ro` to the mount at {}; if both must write, the \
@@ -197,7 +198,9 @@ fn may_use_copy(inventory: &Inventory<'_>, spec: &ServiceSpec, source: &str, nod
     let homes = inventory.recorded_homes(source);
 
     inventory.allows(spec, node)
-        && tied_node(&spec.task_template).is_none_or(|tied_to| tied_to == node)
+        && SpecConstraints::of(spec)
+            .tied_node(inventory.state)
+            .is_none_or(|tied_to| tied_to == node)
         && (homes.is_empty() || homes.contains(&node))
 }
 

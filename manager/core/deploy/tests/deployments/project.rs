@@ -188,6 +188,27 @@ fn a_first_deployment_follows_the_data() {
 }
 
 #[test]
+fn an_unchanged_file_changes_no_spec_after_a_restore() {
+    let mut fixture = Fixture::with_data(&[(1, "/srv")]);
+    let first = fixture.expect(LAPTOP, "/srv", "on node n1");
+    fixture.store(&first);
+
+    let home = swarm_state::Home {
+        stack: "shop".into(),
+        services: ["shop_s0".into()].into(),
+        tie: format!("node.id=={}", node(1)),
+        nodes: [node(2).to_string()].into(),
+    };
+    let api = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), Timestamp::default());
+    let mut cluster = swarm_state::Cluster::new(api, String::new());
+    cluster.homes.push(home);
+    fixture.apply(vec![Change::create(Object::Cluster(Arc::new(cluster)))]);
+    fixture.survey(2).sources.insert("/srv".into(), SourceContent::Filled);
+
+    assert_eq!(fixture.expect(LAPTOP, "/srv", "on node n2"), first);
+}
+
+#[test]
 fn the_containers_of_compose_lead_to_their_data() {
     let anonymous = "a".repeat(64);
     for (source, file) in [("/opt/app/db", "./db"), ("other_data", "data"), (&anonymous, "")] {

@@ -310,7 +310,7 @@ impl<'a> ResolvedLabels<'a> {
 
             self.services
                 .entry(related.id)
-                .or_insert_with(|| (related, Arc::new(Template::new(Arc::clone(template)))));
+                .or_insert_with(|| (related, Arc::new(Template::new(state, Arc::clone(template)))));
         }
 
         affinity.with.into_iter().filter(|name| resolve(state, spec, name).is_none()).collect()

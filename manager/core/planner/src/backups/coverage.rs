@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     predicates::{is_desired, is_node_gone, may_run_tasks},
+    specs::SpecConstraints,
     volumes::{
         anonymous::has_lasting_slot,
         missing_data::find_restored_mount,
@@ -28,7 +29,6 @@ use swarm_types::{
     access::stack_of,
     backups::policy::{KEEP_LABEL, Retention, dump_label},
     claims::{CopyCondition, DataClaim, Storage, is_bind_path},
-    deploy::tied_node,
 };
 
 /// Also exists while backups are disabled. It then says what they would cover.
@@ -362,7 +362,7 @@ fn exists_without_record(state: &State, service: &Service, claim: DataClaim<'_>)
 
     // A writable bind gets its record from its first task. The `./archive` of a monthly job has its
     // files before that, on the node of its project.
-    let is_tied = tied_node(&service.current.spec.task_template).is_some();
+    let is_tied = SpecConstraints::of(&service.current.spec).tied_node(state).is_some();
     if claim.storage != Storage::Bind || !is_tied {
         return false;
     }
@@ -412,7 +412,8 @@ fn find_idle_users<'a>(
     // No task has run yet. `--compose` has found the path on the node, unless a task creates it.
     let is_created = claim.mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint);
     if users.is_empty() && claim.storage == Storage::Bind && !is_created {
-        users.extend(tied_node(&owner.task_template).map(|node| user_on(node, only_slot)));
+        let tied_node = SpecConstraints::of(owner).tied_node(state);
+        users.extend(tied_node.map(|node| user_on(node, only_slot)));
     }
     users
 }

@@ -15,7 +15,7 @@ use crate::{
     predicates::is_live,
     service_status::{job_size, replicas},
     specs::{
-        parse_constraints,
+        SpecConstraints,
         spec_diff::is_up_to_date,
         template::{Template, Templates},
     },
@@ -148,11 +148,11 @@ pub fn preview_placement(state: &State, services: &[ServiceId]) -> PlacementFore
 #[must_use]
 pub fn is_global_without_node(state: &State, service: &Service) -> bool {
     let spec = &service.current.spec;
-    let (Some(_), Some(placement)) = (&spec.mode.global, &spec.task_template.placement) else {
+    if spec.mode.global.is_none() || spec.task_template.placement.is_none() {
         return false;
-    };
+    }
 
-    let has_node = parse_constraints(&placement.constraints).is_ok_and(|constraints| {
+    let has_node = SpecConstraints::of(spec).resolve(state).is_ok_and(|constraints| {
         state.nodes().any(|node| constraints.iter().all(|constraint| constraint.matches(node)))
     });
     !has_node

@@ -23,7 +23,7 @@ impl<'a> SidecarTemplates<'a> {
         Self {
             state,
             templates: specs
-                .map(|(id, spec)| (id, Arc::new(Template::new(Arc::clone(spec)))))
+                .map(|(id, spec)| (id, Arc::new(Template::new(state, Arc::clone(spec)))))
                 .collect(),
         }
     }

@@ -54,7 +54,7 @@ pub fn place_container(
         return Err(PlaceContainerError::IngressPort { protocol, port });
     }
 
-    let template = template_of(placement);
+    let template = template_of(state, placement);
     let templates = Templates::of(state);
     let mut loads = Loads::default();
     for (id, containers) in &placement.candidates {
@@ -74,21 +74,24 @@ pub fn place_container(
     })
 }
 
-fn template_of(placement: &ContainerPlacement) -> Template {
+fn template_of(state: &State, placement: &ContainerPlacement) -> Template {
     let constraints = placement.constraints.clone();
     let platforms = placement.platform.iter().cloned().collect();
-    let mut template = Template::new(Arc::new(SharedSpec {
-        id: SpecId::from_random([0; 16]),
-        service_id: None,
-        service_name: String::new(),
-        payload_versions: Default::default(),
-        service_labels: swarm_types::Labels::new(),
-        template: TaskSpec {
-            placement: Some(Placement { constraints, platforms, ..Placement::default() }),
-            ..TaskSpec::default()
-        },
-        endpoint: None,
-    }));
+    let mut template = Template::new(
+        state,
+        Arc::new(SharedSpec {
+            id: SpecId::from_random([0; 16]),
+            service_id: None,
+            service_name: String::new(),
+            payload_versions: Default::default(),
+            service_labels: swarm_types::Labels::new(),
+            template: TaskSpec {
+                placement: Some(Placement { constraints, platforms, ..Placement::default() }),
+                ..TaskSpec::default()
+            },
+            endpoint: None,
+        }),
+    );
 
     template.memory_bytes = placement.reservation.memory_bytes;
     template.host_ports.clone_from(&placement.reservation.ports);

@@ -323,7 +323,7 @@ impl<'a> TargetCheck<'a> {
 
     /// Checks the tasks with the id of this template against it, in place of the stored one.
     pub(crate) fn replace_template(&mut self, template: SharedSpec) {
-        self.templates.insert(&Arc::new(template));
+        self.templates.insert(self.state, &Arc::new(template));
     }
 
     /// The node with the fewest tasks comes first.

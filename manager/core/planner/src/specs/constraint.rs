@@ -76,6 +76,7 @@ pub enum ConstraintError {
     List(String),
 }
 
+/// Reads the texts alone. Those of a service go through [`SpecConstraints`](super::SpecConstraints).
 pub fn parse_constraints(texts: &[String]) -> Result<Vec<Constraint>, ConstraintError> {
     texts.iter().map(|text| Constraint::parse(text)).collect()
 }
@@ -88,6 +89,11 @@ impl Constraint {
             (None, None) => return Self::parse_extended(text.trim()),
         };
         Self::one_of(key, &[value], is_negated)
+    }
+
+    /// Replaces the list of a constraint on ids or host names. The `values` are in lower case.
+    pub(super) fn with_values(self, values: &BTreeSet<String>) -> Self {
+        Self { condition: Condition::OneOf(Vec::from_iter(values.iter().cloned())), ..self }
     }
 
     /// Whether the constraint names one node by its id or its hostname.

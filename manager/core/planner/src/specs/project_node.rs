@@ -1,47 +1,71 @@
-//! Tells the constraint that `--compose` has written from one that a person has chosen.
+//! Writes the tie of `--compose`, and tells it from a constraint that a person has chosen.
 //!
 //! For example, `db` binds `./data`, so its project has the constraint `node.id==n1`. A restore may
-//! change that node, and only a deployment lifts the constraint for a move.
+//! move that home, and only a deployment lifts the constraint for a move.
 
+use super::homes::SpecConstraints;
 use swarm_state::{Service, State};
 use swarm_types::{
-    Labels, NodeId, TaskSpec,
+    NodeId, ServiceSpec,
     access::stack_of,
-    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT, tied_node},
+    deploy::{COMPOSE_LABEL, NODE_CONSTRAINT},
 };
 
 /// Returns the node to which `--compose` has tied the service.
 pub(crate) fn find_project_node(state: &State, service: &Service) -> Option<NodeId> {
-    let spec = &service.current.spec;
-    read_project_node(state, &spec.labels, &spec.task_template)
+    read_project_node(state, SpecConstraints::of(&service.current.spec))
 }
 
 /// Like [`find_project_node`], for any revision of a service.
-pub(crate) fn read_project_node(
-    state: &State,
-    labels: &Labels,
-    template: &TaskSpec,
-) -> Option<NodeId> {
+pub(crate) fn read_project_node(state: &State, own: SpecConstraints<'_>) -> Option<NodeId> {
     // The constraint of any other service is the choice of its author.
-    if !labels.contains_key(COMPOSE_LABEL) || stack_of(labels).is_none() {
+    if !own.labels.contains_key(COMPOSE_LABEL) || stack_of(own.labels).is_none() {
         return None;
     }
 
-    let node = tied_node(template)?;
-    if is_required(state, labels, &constraint_for(node)) {
-        return None;
+    let tie = own.node_tie()?;
+    if own.is_required(state, tie) { None } else { own.node_of(state, tie) }
+}
+
+/// Ties the service of a Compose file to a node that the constraints of the file allow. It keeps
+/// the tie of the `deployed` spec if that leads there, so an unchanged file changes no spec.
+pub fn add_tie(
+    state: &State,
+    spec: &mut ServiceSpec,
+    deployed: Option<&ServiceSpec>,
+    node: NodeId,
+) {
+    let own = SpecConstraints::of(spec);
+
+    // The file itself may name the node from which a restore has taken the service.
+    let mut texts = own.texts.to_vec();
+    for text in &mut texts {
+        let leads_away = own.resolve_one(state, text).is_ok_and(|constraint| {
+            state.node(node).is_some_and(|chosen| !constraint.matches(chosen))
+        });
+        if leads_away {
+            *text = spell_without_home(state, own, text);
+        }
     }
 
-    Some(node)
+    if !texts.iter().any(|text| own.node_of(state, text) == Some(node)) {
+        let tie = match deployed.map(SpecConstraints::of) {
+            Some(old) if old.tied_node(state) == Some(node) => old.node_tie().map(str::to_owned),
+            _ => None,
+        };
+        let new_tie = || spell_without_home(state, own, &format!("{NODE_CONSTRAINT}{node}"));
+        texts.push(tie.unwrap_or_else(new_tie));
+    }
+
+    spec.task_template.placement.get_or_insert_default().constraints = texts;
 }
 
-pub(crate) fn constraint_for(node: NodeId) -> String {
-    format!("{NODE_CONSTRAINT}{node}")
-}
-
-/// Whether an admin has set this constraint for the whole stack. It is then no tie, whatever the
-/// labels of a deployer say.
-pub(crate) fn is_required(state: &State, labels: &Labels, constraint: &str) -> bool {
-    let policy = stack_of(labels).and_then(|stack| state.access().policy(stack));
-    policy.is_some_and(|policy| policy.constraints.contains(constraint))
+/// A home belongs to the exact text of a tie, and trailing spaces do not change a constraint. So
+/// the new revision gets the former node, and a rollback still returns to the home.
+fn spell_without_home(state: &State, own: SpecConstraints<'_>, text: &str) -> String {
+    let mut spelling = text.to_owned();
+    while own.find_home(state, &spelling).is_some() {
+        spelling.push(' ');
+    }
+    spelling
 }

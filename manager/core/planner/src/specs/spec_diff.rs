@@ -42,7 +42,7 @@ pub fn has_current_spec(state: &State, task: &Task) -> bool {
         SpecDiff::Different => false,
         SpecDiff::PlacementOnly => {
             let node = task.node_id.and_then(|id| state.node(id));
-            node.is_some_and(|node| Template::new(Arc::clone(new)).fits(node))
+            node.is_some_and(|node| Template::new(state, Arc::clone(new)).fits(node))
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Parses each task template once into the requirements and restart rules that the planner uses.
 
 use super::{
-    constraint::{Constraint, SpreadKey, parse_constraints},
+    constraint::{Constraint, SpreadKey},
     defaults::{STOP_GRACE, duration},
+    homes::SpecConstraints,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +35,7 @@ pub(crate) struct Template {
     /// Host-mode ports and bound ports with a fixed number.
     pub(crate) host_ports: Vec<HostPort>,
     pub(crate) bound_addresses: BTreeSet<IpAddr>,
-    /// `None` if a constraint is malformed. No node fits in that case.
+    /// Resolved through the homes. `None` if one is malformed, and no node fits in that case.
     constraints: Option<Vec<Constraint>>,
     /// The limit per node. Zero means unlimited.
     pub(crate) max_replicas: u64,
@@ -47,7 +48,7 @@ pub(crate) struct Template {
 pub(crate) type HostPort = (PortProtocol, u32);
 
 impl Template {
-    pub(crate) fn new(spec: Arc<SharedSpec>) -> Self {
+    pub(crate) fn new(state: &State, spec: Arc<SharedSpec>) -> Self {
         let template = &spec.template;
         let reserved =
             template.resources.as_ref().and_then(|r| r.reservations.clone()).unwrap_or_default();
@@ -69,7 +70,7 @@ impl Template {
                 .iter()
                 .map(|port| port.published.ip())
                 .collect(),
-            constraints: parse_constraints(&placement.constraints).ok(),
+            constraints: SpecConstraints::of_template(&spec).resolve(state).ok(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms,
             volume_drivers: volume_drivers(template),
@@ -135,7 +136,7 @@ pub(crate) struct Templates(IdMap<SpecId, Arc<Template>>);
 impl Templates {
     pub(crate) fn of(state: &State) -> Self {
         let mut templates = Self::default();
-        state.specs().for_each(|spec| templates.insert(spec));
+        state.specs().for_each(|spec| templates.insert(state, spec));
         templates
     }
 
@@ -143,8 +144,8 @@ impl Templates {
         self.0.get(&id)
     }
 
-    pub(crate) fn insert(&mut self, spec: &Arc<SharedSpec>) {
-        self.0.insert(spec.id, Arc::new(Template::new(Arc::clone(spec))));
+    pub(crate) fn insert(&mut self, state: &State, spec: &Arc<SharedSpec>) {
+        self.0.insert(spec.id, Arc::new(Template::new(state, Arc::clone(spec))));
     }
 
     pub(crate) fn remove(&mut self, id: SpecId) {

@@ -3,13 +3,10 @@
 //! For example, the author of `db` has written `node.id==n1`. A new host gets another id, so `db`
 //! would never start there, although its data is saved.
 
-use super::{
-    hostname_ties::{is_tied, parse_tie},
-    ties::ProjectTie,
-};
+use super::hostname_ties::{is_tied, resolve_tie};
 use crate::{
     backups::Coverage,
-    specs::{Constraint, project_node::constraint_for},
+    specs::{Constraint, SpecConstraints, project_node::read_project_node},
 };
 use swarm_state::State;
 use swarm_types::ServiceSpec;
@@ -30,20 +27,20 @@ pub fn find_fixed_host(
     coverage: &Coverage,
     spec: &ServiceSpec,
 ) -> Option<FixedHost> {
-    let constraints = &spec.task_template.placement.as_ref()?.constraints;
-    let project_tie = ProjectTie::of_spec(state, spec).map(|tie| constraint_for(tie.node));
+    let own = SpecConstraints::of(spec);
+    let project_tie = read_project_node(state, own).and(own.node_tie());
     let follows_data = is_tied(state, spec)
         && coverage.covered.iter().any(|data| data.location.slots.contains_key(&spec.name));
 
-    let fixed = constraints.iter().filter(|text| {
-        let is_hostname_tie = follows_data && parse_tie(state, &spec.labels, text).is_some();
-        !is_hostname_tie && Some(*text) != project_tie.as_ref()
+    let fixed = own.texts.iter().filter(|text| {
+        let is_hostname_tie = follows_data && resolve_tie(state, own, text).is_some();
+        !is_hostname_tie && Some(text.as_str()) != project_tie
     });
-    fixed.filter_map(|text| classify_constraint(state, text)).max()
+    let resolved = fixed.filter_map(|text| own.resolve_one(state, text).ok());
+    resolved.filter_map(|constraint| classify_constraint(state, &constraint)).max()
 }
 
-fn classify_constraint(state: &State, text: &str) -> Option<FixedHost> {
-    let constraint = Constraint::parse(text).ok()?;
+fn classify_constraint(state: &State, constraint: &Constraint) -> Option<FixedHost> {
     let kind = if constraint.required_ids().is_some() {
         FixedHost::Id
     } else if constraint.required_hostnames().is_some() {

@@ -1,19 +1,19 @@
-//! Lets the constraint of an adopted service follow its data from a lost node.
+//! Lets the home of an adopted service follow its data from a lost node.
 //!
 //! For example, `web` binds `/srv/uploads` on n1 and n2. `swarm adopt` has given it the constraint
-//! `node.hostname in (n1, n2)` and [`TIED_LABEL`]. The restore of n1's files on n4 changes the list
-//! to `(n2, n4)`.
+//! `node.hostname in (n1, n2)` and [`TIED_LABEL`]. The restore of n1's files on n4 stores the home
+//! `(n2, n4)` for it.
 //!
-//! Invariant: the name of a live node stays in the list, so no running task loses its node.
+//! Invariant: the name of a live node stays in the home, so no running task loses its node.
 
-use super::{restore_group::RestoreGroup, tie_move::plan_tie_move};
-use crate::{
-    predicates::is_node_gone,
-    specs::{Constraint, project_node::is_required},
+use super::{
+    home_records::{HomeRecords, list_revisions},
+    restore_group::RestoreGroup,
 };
+use crate::{predicates::is_node_gone, specs::SpecConstraints};
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_state::{BackupSource, Change, State, VolumeMove};
-use swarm_types::{Labels, ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
+use swarm_state::{BackupSource, State, VolumeMove};
+use swarm_types::{ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
 
 /// What one restore changes for one service. The host names are in lower case.
 #[derive(Default)]
@@ -29,37 +29,35 @@ pub(super) fn lift_hostname_tie(state: &State, template: &SharedSpec) -> Option<
         return None;
     }
 
+    let own = SpecConstraints::of_template(template);
     let mut lifted = template.clone();
     lifted.template.placement.as_mut()?.constraints.retain(|text| {
-        let hosts = parse_tie(state, &spec.labels, text).unwrap_or_default();
+        let hosts = resolve_tie(state, own, text).unwrap_or_default();
         hosts.iter().all(|host| is_live(state, host))
     });
     Some(lifted)
 }
 
-/// Takes all parts of a completed restore, because one batch can write a service only once.
-pub(super) fn plan_hostname_ties(state: &State, moving: &VolumeMove) -> Vec<Change> {
+/// Takes all parts of a restore, because several may change one home.
+pub(super) fn move_hostname_homes<'a>(
+    state: &'a State,
+    moving: &VolumeMove,
+    homes: &mut HomeRecords<'a>,
+) {
     let by_service = list_host_changes(state, moving);
     if by_service.is_empty() {
-        return Vec::new();
+        return;
     }
 
-    plan_tie_move(state, &|service, labels, constraint| {
-        let changes = by_service.get(service)?;
-
-        let mut hosts = parse_tie(state, labels, constraint)?;
-        hosts.retain(|host| !changes.lost.contains(host));
-        hosts.extend(changes.targets.iter().cloned());
-
-        let list = Vec::from_iter(hosts.iter().map(String::as_str)).join(", ");
-        let edited = match hosts.len() {
-            1 => format!("node.hostname=={list}"),
-            _ => format!("node.hostname in ({list})"),
-        };
-
-        // A worker chooses its host name, which must not change the meaning of the text.
-        (parse_tie(state, labels, &edited)? == hosts).then_some(edited)
-    })
+    for own in list_revisions(state) {
+        let Some(changes) = by_service.get(own.service) else { continue };
+        for text in own.texts {
+            let Some(mut hosts) = resolve_tie(state, own, text) else { continue };
+            hosts.retain(|host| !changes.lost.contains(host));
+            hosts.extend(changes.targets.iter().cloned());
+            homes.set(own, text, hosts);
+        }
+    }
 }
 
 fn list_host_changes<'a>(state: &'a State, moving: &VolumeMove) -> BTreeMap<&'a str, HostChanges> {
@@ -95,13 +93,17 @@ pub(super) fn is_tied(state: &State, spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(TIED_LABEL) && state.primary_of(spec).is_none()
 }
 
-/// Returns the host names. A Compose project has its own kind of tie.
-pub(super) fn parse_tie(state: &State, labels: &Labels, text: &str) -> Option<BTreeSet<String>> {
-    if labels.contains_key(COMPOSE_LABEL) || is_required(state, labels, text) {
+/// Returns the host names of the home. A Compose project has its own kind of tie.
+pub(super) fn resolve_tie(
+    state: &State,
+    own: SpecConstraints<'_>,
+    text: &str,
+) -> Option<BTreeSet<String>> {
+    if own.labels.contains_key(COMPOSE_LABEL) || own.is_required(state, text) {
         return None;
     }
 
-    Some(Constraint::parse(text).ok()?.required_hostnames()?.iter().cloned().collect())
+    Some(own.resolve_one(state, text).ok()?.required_hostnames()?.iter().cloned().collect())
 }
 
 fn is_live(state: &State, hostname: &str) -> bool {

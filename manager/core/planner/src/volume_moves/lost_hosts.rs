@@ -6,18 +6,34 @@
 //! Invariant: an outage alone moves no tie. The node must be in `Cluster::lost_hosts`.
 
 use super::{
+    home_records::HomeRecords,
+    hostname_ties::is_tied,
     restore_group::RestoreGroup,
     restores::{count_loads, find_tie_target},
     ties::ProjectTie,
 };
 use crate::predicates::is_node_gone;
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_state::{Change, Cluster, Object, State};
+use swarm_state::{Change, Cluster, Object, Requirement, State};
 use swarm_types::{NodeId, NodeState};
 
 /// Lets the leader move all ties of a restored state, unless their nodes return.
+///
+/// This manager is the only one, so it sets the minimum release itself. An older manager that
+/// joins first could otherwise hold up the restores at the version gate.
 pub(super) fn mark_lost_hosts(state: &State) -> Option<Change> {
-    store_lost_hosts(state, ProjectTie::list(state).into_iter().map(|tie| tie.node).collect())
+    let hosts = BTreeSet::from_iter(ProjectTie::list(state).into_iter().map(|tie| tie.node));
+    let has_hostname_tie = state.services().any(|service| is_tied(state, &service.current.spec));
+    if hosts.is_empty() && !has_hostname_tie {
+        return store_lost_hosts(state, hosts);
+    }
+
+    let cluster = Cluster {
+        lost_hosts: Vec::from_iter(hosts),
+        min_release: Some(state.min_release().max(Requirement::HOMES.release)),
+        ..Cluster::clone(state.cluster()?)
+    };
+    Some(Change::update(Object::Cluster(Arc::new(cluster))))
 }
 
 /// Returns the batch that moves the next tie, or else the one that drops the settled nodes.
@@ -37,7 +53,9 @@ pub(super) fn advance_lost_hosts(state: &State) -> Option<Vec<Change>> {
             && !awaits_data(state, tie)
             && let Some(target) = choose_node(state, tie)
         {
-            return Some(tie.plan_move(state, target));
+            let mut homes = HomeRecords::new(state);
+            tie.move_home(state, &mut homes, target);
+            return homes.change().map(|change| vec![change]);
         }
     }
 

@@ -6,7 +6,9 @@
 //! Invariant: no task starts on a part of a restore. One that fails while it exchanges the files of
 //! the tasks stays in the phase `cancelling` until the node has undone that.
 
-use super::{hostname_ties::plan_hostname_ties, restore_group::RestoreGroup};
+use super::{
+    home_records::HomeRecords, hostname_ties::move_hostname_homes, restore_group::RestoreGroup,
+};
 use crate::{
     backups::follow_data,
     predicates::is_node_gone,
@@ -49,7 +51,7 @@ pub(super) fn end_restore_pass(
             for (part, target) in parts.iter().zip(targets) {
                 changes.extend(complete_part(&mut records, state, part, target, now));
             }
-            changes.extend(plan_hostname_ties(state, moving));
+            changes.extend(move_homes(state, moving).change());
             records.put_move(enter(MovePhase::Completed));
         }
         // The node has undone the installation.
@@ -82,7 +84,22 @@ fn request_verification(state: &State, moving: &VolumeMove) -> Vec<Change> {
         .collect()
 }
 
-/// Returns the changes of the sources and of the ties.
+/// Returns the homes as they are once the restore is complete.
+pub(super) fn move_homes<'a>(state: &'a State, moving: &VolumeMove) -> HomeRecords<'a> {
+    let mut homes = HomeRecords::new(state);
+    for part in moving.parts().iter().filter(|part| part.source != part.target) {
+        let Some(restore) = &part.restore else { continue };
+        let group = RestoreGroup { state, origin: restore.origin, home: part.source };
+        for tie in group.ties(&part.volumes) {
+            tie.move_home(state, &mut homes, part.target);
+        }
+    }
+
+    move_hostname_homes(state, moving, &mut homes);
+    homes
+}
+
+/// Returns the changes of the sources.
 fn complete_part(
     records: &mut VolumeRecords<'_>,
     state: &State,
@@ -113,12 +130,6 @@ fn complete_part(
             && let Some(copy) = records.edit(name).copies.get_mut(&part.target)
         {
             copy.held_snapshot_time = Some(snapshot.taken_at);
-        }
-    }
-
-    if part.source != part.target {
-        for tie in group.ties(&part.volumes) {
-            changes.extend(tie.plan_move(state, part.target));
         }
     }
 

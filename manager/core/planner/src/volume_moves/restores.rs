@@ -10,7 +10,8 @@ use super::{
     },
     moves::{new_move, require_no_global_user, store_new_move},
     restore_group::RestoreGroup,
-    ties::ProjectTie,
+    restore_outcome::move_homes,
+    ties::{ProjectTie, lift_project_tie},
 };
 use crate::{
     predicates::{is_node_gone, is_on_node, is_ready},
@@ -270,7 +271,9 @@ impl<'a> RestoreDraft<'a> {
             members: members.map(|members| MemberRestore { other_parts: parts, ..members }),
         });
 
-        let changes = store_new_move(state, records, &volume_move)?;
+        let mut changes = store_new_move(state, records, &volume_move)?;
+        changes.extend(move_homes(state, &volume_move).change_for_gate());
+
         Ok(StartedRestore {
             volume_move,
             changes,
@@ -437,11 +440,9 @@ pub(super) fn find_tie_target(state: &State, tie: ProjectTie<'_>) -> Option<Node
 pub(super) fn count_loads(state: &State) -> TargetCheck<'_> {
     let mut placement = TargetCheck::new(state);
     for template in state.specs() {
-        if let Some(tie) = ProjectTie::of_template(state, template)
-            && is_node_gone(state, tie.node)
-        {
-            placement.replace_template(tie.lift(template));
-        } else if let Some(lifted) = lift_hostname_tie(state, template) {
+        let lifted =
+            lift_project_tie(state, template).or_else(|| lift_hostname_tie(state, template));
+        if let Some(lifted) = lifted {
             placement.replace_template(lifted);
         }
     }

@@ -1,15 +1,20 @@
-//! Takes a Compose project back to the host on which the operator adopts its former data.
+//! Takes a home back to the host on which the operator adopts its former data.
 //!
-//! For example, a restore has moved `./data`, `./uploads` and the tie of a project from n1 to n2.
+//! For example, a restore has moved `./data`, `./uploads` and the home of a project from n1 to n2.
 //! n1 returns with newer files. The operator adopts both paths there, and the second command ties
 //! the project to n1 again.
 //!
 //! Invariant: the tie stays while its node has data that one of its services claims. Only the
 //! operator chooses between two copies of such data.
 
-use super::ties::ProjectTie;
+use super::{
+    home_records::{HomeRecords, list_named_nodes, list_revisions},
+    hostname_ties::resolve_tie,
+    ties::ProjectTie,
+};
 use crate::{
     backups::follow_data,
+    specs::SpecConstraints,
     volumes::{
         commands::transfer_slots, mounts::slot_data, records::VolumeRecords,
         replaced_copies::record_replacement,
@@ -29,6 +34,7 @@ pub fn add_tie_return(
     adoption: &mut Vec<Change>,
     now: Timestamp,
 ) -> Vec<String> {
+    let mut homes = HomeRecords::new(state);
     let mut warnings = Vec::new();
     for tie in ProjectTie::list(state) {
         let mut staying = list_claimed_data(state, tie);
@@ -46,15 +52,55 @@ pub fn add_tie_return(
             continue;
         }
 
-        // The adoption stores the absent tasks unchanged, and a batch has each task only once.
-        let tie_move = tie.plan_move(state, target.id());
-        adoption.retain(|change| tie_move.iter().all(|other| other.key() != change.key()));
-
-        adoption.extend(tie_move);
+        tie.move_home(state, &mut homes, target.id());
         adoption.extend(return_unclaimed_binds(state, tie, name, target, now));
     }
 
+    return_hostname_homes(state, name, target, adoption, &mut homes);
+    adoption.extend(homes.change());
     warnings
+}
+
+/// Puts `target` back into each home whose tie names it, in place of the node that gives up the
+/// last data of the service.
+fn return_hostname_homes<'a>(
+    state: &'a State,
+    name: &str,
+    target: &Node,
+    adoption: &[Change],
+    homes: &mut HomeRecords<'a>,
+) {
+    let Some(adopted) = state.volumes().named(name) else { return };
+    let replaced = adopted.homes().filter(|(node, _)| replaces_copy(adoption, name, *node));
+    let replaced = Vec::from_iter(replaced);
+    let target_host = target.api.description.hostname.to_lowercase();
+
+    for own in list_revisions(state) {
+        let mut left_hosts = BTreeSet::new();
+        for (node, copy) in &replaced {
+            if copy.slots.contains_key(own.service) && !has_other_data(state, own, *node, name) {
+                left_hosts.insert(copy.hostname.to_lowercase());
+            }
+        }
+        if left_hosts.is_empty() {
+            continue;
+        }
+
+        for text in own.texts {
+            let Some(mut hosts) = resolve_tie(state, own, text) else { continue };
+            let named = list_named_nodes(text);
+            if named.contains(&target_host) && hosts.insert(target_host.clone()) {
+                hosts.retain(|host| named.contains(host) || !left_hosts.contains(host));
+                homes.set(own, text, hosts);
+            }
+        }
+    }
+}
+
+fn has_other_data(state: &State, own: SpecConstraints<'_>, node: NodeId, adopted: &str) -> bool {
+    let others = state.volumes().iter().filter(|volume| volume.name != adopted);
+    let mut copies = others.flat_map(|volume| volume.homes());
+    copies.any(|(holder, copy)| holder == node && copy.slots.contains_key(own.service))
 }
 
 fn is_return(state: &State, tie: ProjectTie<'_>, name: &str, target: NodeId) -> bool {

@@ -1,23 +1,21 @@
-//! Moves the tie of a Compose project from a lost node to the node that takes its place.
+//! Moves the home of a Compose project from a lost node to the node that takes its place.
 //!
 //! For example, `db` binds `./data`, and `web` opens a port on the loopback. `--compose` has given
-//! both the constraint `node.id==n1`. The batch that completes the restore of `./data` on n4 writes
-//! n4 into both, and into all their earlier revisions.
+//! both the constraint `node.id==n1`. The batch that completes the restore of `./data` on n4 stores
+//! n4 as the home of both.
 //!
 //! Invariant: the services of a stack that were tied to one node are tied to one node afterwards.
 
-use super::tie_move::plan_tie_move;
+use super::home_records::{HomeRecords, list_revisions};
 use crate::{
+    predicates::is_node_gone,
     service_status::replicas,
-    specs::project_node::{constraint_for, read_project_node},
+    specs::{SpecConstraints, project_node::read_project_node},
     volumes::mounts::slot_mounts,
 };
 use std::collections::BTreeSet;
-use swarm_state::{Change, Service, State, Task};
-use swarm_types::{
-    Labels, NodeId, ServiceSpec, SharedSpec, SpecId, TaskId, TaskSpec, Timestamp, access::stack_of,
-    deploy::COMPOSE_LABEL,
-};
+use swarm_state::{Service, State, Task};
+use swarm_types::{NodeId, ServiceSpec, SharedSpec, SpecId, TaskId, Timestamp};
 
 /// The choice of a node ignores the further replicas of a service.
 const SLOTS_MAX: u64 = 64;
@@ -30,17 +28,13 @@ pub(super) struct ProjectTie<'a> {
 }
 
 impl<'a> ProjectTie<'a> {
-    fn of(state: &State, labels: &'a Labels, template: &TaskSpec) -> Option<Self> {
-        let node = read_project_node(state, labels, template)?;
-        Some(Self { stack: stack_of(labels)?, node })
+    fn of(state: &State, own: SpecConstraints<'a>) -> Option<Self> {
+        let node = read_project_node(state, own)?;
+        Some(Self { stack: own.stack(), node })
     }
 
     pub(super) fn of_spec(state: &State, spec: &'a ServiceSpec) -> Option<Self> {
-        Self::of(state, &spec.labels, &spec.task_template)
-    }
-
-    pub(super) fn of_template(state: &State, template: &'a SharedSpec) -> Option<Self> {
-        Self::of(state, &template.service_labels, &template.template)
+        Self::of(state, SpecConstraints::of(spec))
     }
 
     pub(super) fn list(state: &'a State) -> BTreeSet<Self> {
@@ -73,27 +67,38 @@ impl<'a> ProjectTie<'a> {
         self.model_tasks(state).iter().flat_map(|model| self.data_of(state, model)).collect()
     }
 
-    /// Returns the template without this tie, under the same id.
-    pub(super) fn lift(self, template: &SharedSpec) -> SharedSpec {
-        let mut lifted = template.clone();
-        if let Some(placement) = &mut lifted.template.placement {
-            placement.constraints.retain(|text| *text != constraint_for(self.node));
+    /// Moves the home of every revision that leads to the node.
+    pub(super) fn move_home<'s>(
+        self,
+        state: &'s State,
+        homes: &mut HomeRecords<'s>,
+        target: NodeId,
+    ) {
+        for own in list_revisions(state) {
+            if ProjectTie::of(state, own) == Some(self)
+                && let Some(tie) = own.node_tie()
+            {
+                homes.set(own, tie, BTreeSet::from([target.to_string()]));
+            }
         }
-        lifted
-    }
-
-    /// Replaces the node in everything from which a task of the stack can get its spec.
-    pub(super) fn plan_move(self, state: &State, target: NodeId) -> Vec<Change> {
-        let old = constraint_for(self.node);
-        plan_tie_move(state, &|_, labels, constraint| {
-            let is_own = labels.contains_key(COMPOSE_LABEL) && stack_of(labels) == Some(self.stack);
-            if is_own && constraint == old { Some(constraint_for(target)) } else { None }
-        })
     }
 
     pub(super) fn holds(self, state: &State, spec: &ServiceSpec) -> bool {
         ProjectTie::of_spec(state, spec) == Some(self)
     }
+}
+
+/// Returns the template without the tie of its project, under the same id, if that node is lost.
+pub(super) fn lift_project_tie(state: &State, template: &SharedSpec) -> Option<SharedSpec> {
+    let own = SpecConstraints::of_template(template);
+    if !is_node_gone(state, read_project_node(state, own)?) {
+        return None;
+    }
+
+    let tie = own.node_tie()?;
+    let mut lifted = template.clone();
+    lifted.template.placement.as_mut()?.constraints.retain(|text| text != tie);
+    Some(lifted)
 }
 
 /// Returns a task that only serves to check a node.

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
     service_status::replicas,
-    specs::{constraint::parse_constraints, project_node::find_project_node, template::Templates},
+    specs::{SpecConstraints, project_node::find_project_node, template::Templates},
 };
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
@@ -826,11 +826,8 @@ impl SlotRequest<'_, '_> {
         let users = related
             .iter()
             .flat_map(|name| self.records.users.beside(name, &self.owner.current.spec));
-        let placements = users.filter_map(|user| user.spec.task_template.placement.as_ref());
-        let constraints =
-            Vec::from_iter(placements.flat_map(|placement| {
-                parse_constraints(&placement.constraints).unwrap_or_default()
-            }));
+        let resolved = users.filter_map(|user| SpecConstraints::of(user.spec).resolve(state).ok());
+        let constraints = Vec::from_iter(resolved.flatten());
 
         let template = self.templates.get(self.task.spec);
         let suits_all = |node: &Node| {

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     predicates::is_live,
     service_status::replicas,
-    specs::{constraint::parse_constraints, spec_diff::is_up_to_date},
+    specs::{SpecConstraints, spec_diff::is_up_to_date},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Service, State};
@@ -85,13 +85,7 @@ pub fn volume_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
 }
 
 fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
-    let constraints = spec
-        .task_template
-        .placement
-        .as_ref()
-        .and_then(|placement| parse_constraints(&placement.constraints).ok());
-
-    constraints.is_some_and(|all| {
+    SpecConstraints::of(spec).resolve(state).is_ok_and(|all| {
         !all.is_empty()
             && state.nodes().filter(|node| all.iter().all(|c| c.matches(node))).count() <= 1
     })

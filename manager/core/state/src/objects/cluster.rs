@@ -1,6 +1,6 @@
 //! Defines the cluster object, with its keys and its epoch.
 
-use crate::{AcmeAccount, KeyedChain, Rehearsal};
+use crate::{AcmeAccount, Home, KeyedChain, Rehearsal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{ClusterId, NodeId, Release, RemoteManager, Swarm, Timestamp, Version};
@@ -50,6 +50,9 @@ pub struct Cluster {
     /// project is tied to it any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_hosts: Vec<NodeId>,
+    /// The ties that stand for other nodes than they name. A tie of a service has at most one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub homes: Vec<Home>,
     /// The nodes that the leader has yet to ask for their volumes after `--force-new-cluster`. The
     /// forced state may lack a move to one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -159,6 +162,7 @@ impl Cluster {
             superseded_by: None,
             restored_at: None,
             lost_hosts: Vec::new(),
+            homes: Vec::new(),
             unsearched_nodes: Vec::new(),
             rehearsal: None,
             backed_up_at: None,

@@ -2,6 +2,7 @@
 //! addition.
 
 mod cluster;
+mod home;
 mod network;
 mod node;
 mod rehearsal;
@@ -14,6 +15,7 @@ mod task_marks;
 mod task_restore;
 
 pub use cluster::*;
+pub use home::Home;
 pub use network::*;
 pub use node::*;
 pub use rehearsal::*;

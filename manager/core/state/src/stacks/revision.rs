@@ -16,8 +16,7 @@ pub struct RevisionEntry {
     pub bytes: usize,
 }
 
-/// All services of a stack. It holds no data of a secret. Only a restore edits it, to replace the
-/// id of a lost node.
+/// All services of a stack. It holds no data of a secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StackRevision {
     pub id: StackRevisionId,

@@ -20,11 +20,11 @@ use std::{
     iter,
     path::Path,
 };
-use swarm_planner::volumes::record_search;
+use swarm_planner::{specs::add_tie, volumes::record_search};
 use swarm_types::{
     Availability, BindOptions, NodeId, NodeState, ServiceSpec,
     claims::{DataClaim, SHARED_LABEL, Storage, is_bind_path},
-    deploy::{NODE_CONSTRAINT, SourceContent, StackSpec},
+    deploy::{SourceContent, StackSpec},
     volumes::sticky_label,
 };
 use this_host::{GroupOptions, choose_nodes, describe_spread, describe_untied, fits_node};
@@ -629,9 +629,5 @@ fn tie_to_node(inventory: &Inventory<'_>, spec: &mut ServiceSpec, node: NodeId) 
         return;
     }
 
-    let constraint = format!("{NODE_CONSTRAINT}{node}");
-    let constraints = &mut spec.task_template.placement.get_or_insert_default().constraints;
-    if !constraints.contains(&constraint) {
-        constraints.push(constraint);
-    }
+    add_tie(inventory.state, spec, deployed.copied(), node);
 }

@@ -8,7 +8,7 @@
 use crate::{
     predicates::is_desired,
     service_status::replicas,
-    specs::constraint::Constraint,
+    specs::{Constraint, SpecConstraints},
     volumes::mounts::{group_claims, is_sticky, slot_claims},
 };
 use swarm_state::{Service, State, Task};
@@ -104,11 +104,10 @@ fn may_fail_over(state: &State, primary: &Service, task: &Task) -> bool {
         .any(|(name, _)| copy_condition(state, task, &name) != CopyCondition::Exempt);
     let waits_for_data = has_home && is_sticky(state, spec);
 
-    !(spec.mode.is_global() || waits_for_data || is_constrained_to_one_node(spec))
+    !(spec.mode.is_global() || waits_for_data || is_constrained_to_one_node(state, spec))
 }
 
-fn is_constrained_to_one_node(spec: &ServiceSpec) -> bool {
-    let mut texts =
-        spec.task_template.placement.iter().flat_map(|placement| &placement.constraints);
-    texts.any(|text| Constraint::parse(text).is_ok_and(|constraint| constraint.names_one_node()))
+fn is_constrained_to_one_node(state: &State, spec: &ServiceSpec) -> bool {
+    let constraints = SpecConstraints::of(spec).resolve(state).unwrap_or_default();
+    constraints.iter().any(Constraint::names_one_node)
 }

@@ -12,13 +12,13 @@ use crate::{
     predicates::{is_on_node, is_replica, is_stop_final, is_unplaced, restarts_in_place},
     service_status::replicas,
     slots::SlotKey,
+    specs::SpecConstraints,
     volumes::binding::Binding,
 };
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
-    Extensions, NodeId, TaskId, TaskState, causes::NO_NODE, deploy::tied_node,
-    schedule::format_duration,
+    Extensions, NodeId, TaskId, TaskState, causes::NO_NODE, schedule::format_duration,
 };
 
 /// Runs before the scheduler, and tells it which successors get no node yet.
@@ -41,7 +41,9 @@ pub(crate) fn hold_successors(planning: &mut PlanningPass<'_>) {
         }
 
         // A restore has tied the task's project to another node, so the container cannot return.
-        let tie = state.spec(absent.spec).and_then(|spec| tied_node(&spec.template));
+        let tie = state
+            .spec(absent.spec)
+            .and_then(|spec| SpecConstraints::of_template(spec).tied_node(state));
         if tie.is_some_and(|tied| tied != node.id()) {
             continue;
         }

@@ -27,7 +27,7 @@ use swarm_planner::{
     quorum::{UpdateScope, forecast_write, plan_overrides},
     rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
     service_status::{replicas, service_status},
-    specs::is_up_to_date,
+    specs::{SpecConstraints, is_up_to_date},
     volume_moves::{
         RestoreRequest, cancel_move, end_copy_pass, plan_node_restore, start_move, start_restore,
     },
@@ -38,7 +38,7 @@ use swarm_types::{
     access::{QuotaResource, StackPolicy},
     autoscale::{AUTOSCALE_LABEL, AutoscalePolicy, ScalingDecision},
     backups::policy::INCLUDE_LABEL,
-    deploy::{COMPOSE_LABEL, RollbackScope, tied_node},
+    deploy::{COMPOSE_LABEL, RollbackScope},
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
     volumes::{MovePhase, STICKY_LABEL, WRITERS_LABEL},
     *,
@@ -301,7 +301,8 @@ fn add_project(mut world: World) -> World {
 }
 
 fn tie_of(world: &World, name: &str) -> NodeId {
-    tied_node(&world.get(name).current.spec.task_template).expect("no command removes a tie")
+    let constraints = SpecConstraints::of(&world.get(name).current.spec);
+    constraints.tied_node(&world.state).expect("no command removes a tie")
 }
 
 fn run_command(chaos: &mut Chaos, command: Command) -> Result<(), Refusal> {

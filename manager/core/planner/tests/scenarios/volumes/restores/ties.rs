@@ -1,9 +1,10 @@
 //! Tests that a tie follows its data, and that no rollback undoes that.
 
 use super::*;
-use swarm_planner::volume_moves::add_tie_return;
+use swarm_planner::specs::{SpecConstraints, add_tie};
+use swarm_planner::volume_moves::{add_tie_return, delete_unused_homes, end_renamed_homes};
 use swarm_planner::volumes::{list_copies_to_confirm, newer_copies, require_not_older};
-use swarm_state::Task;
+use swarm_state::{Batch, Home, Requirement, Task};
 use swarm_types::{
     STACK_LABEL, StackPolicyId, access::StackPolicy, deploy::COMPOSE_LABEL, restart::RESTART_LABEL,
     volumes::TIED_LABEL,
@@ -25,9 +26,34 @@ fn bind(spec: &mut ServiceSpec, path: &str) {
     });
 }
 
+/// The homes are in the cluster object.
+fn cluster_of(nodes: usize) -> World {
+    let mut world = World::with_nodes(nodes);
+    world.history_limit(5);
+    world
+}
+
+fn homes(world: &World) -> &[Home] {
+    &world.state.cluster().expect("the cluster exists").homes
+}
+
+/// Renders all specs, templates and revisions.
+fn render_specs(world: &World) -> String {
+    let state = &world.state;
+    let services = state.services().map(|service| {
+        let former = state.former_revisions(service.id);
+        (&service.current, &service.previous, service.spec_version, former)
+    });
+
+    let services = Vec::from_iter(services);
+    let templates = Vec::from_iter(state.specs());
+    let stacks = Vec::from_iter(state.stacks().revisions());
+    format!("{services:#?} {templates:#?} {stacks:#?}")
+}
+
 /// Ties the services to n1, each with its bind.
 fn project(services: &[(&str, &str)]) -> World {
-    let mut world = World::with_nodes(1);
+    let mut world = cluster_of(1);
     let tie = format!("node.id=={}", world.node_id("n1"));
 
     for (name, path) in services {
@@ -53,10 +79,14 @@ fn a_project_returns_on_one_new_host_and_stays_after_a_rollback() {
     world.add_node("n2");
     world.add_node("n3");
     world.remove_node("n1");
+    let specs = render_specs(&world);
 
     assert_eq!(recover(&mut world), "/data@n1#1 /site@n1#1 to n2");
     complete(&mut world);
     assert_eq!(recover(&mut world), "");
+    assert_eq!(render_specs(&world), specs);
+    assert_eq!(homes(&world).len(), 1);
+
     let rollback = swarm_planner::commands::rollback_service(world.get("db"), world.now).unwrap();
     world.commit(Actor::Operator, rollback);
     world.settle_for(30);
@@ -214,6 +244,7 @@ fn a_project_returns_to_its_former_host_with_the_last_adopted_path() {
 
     assert!(last_warnings.is_empty());
     assert_eq!(nodes, ["n1"; 4]);
+    assert_eq!(homes(&world), []);
     assert_eq!(Vec::from_iter(covered.iter().map(|data| &data.location.hostname)), ["n1"; 3]);
 }
 
@@ -360,7 +391,7 @@ fn a_host_name_follows_the_data_only_with_the_label() {
 
 #[test]
 fn a_tie_to_several_hosts_keeps_the_live_ones_and_their_tasks() {
-    let mut world = saved(World::with_nodes(2).service_with("web", 2, |spec| {
+    let mut world = saved(cluster_of(2).service_with("web", 2, |spec| {
         label(TIED_LABEL, "true")(spec);
         label(swarm_types::volumes::STICKY_LABEL, "true")(spec);
         constrain(&["node.hostname in (n1, n2)"])(spec);
@@ -369,6 +400,7 @@ fn a_tie_to_several_hosts_keeps_the_live_ones_and_their_tasks() {
     let survivor = world.newest("web.2").id;
     world.add_node("n3");
     world.down("n1");
+    let specs = render_specs(&world);
 
     let request = RestoreRequest { from: "n1", ..of("/data") };
     assert_eq!(restore(&mut world, request, ""), "/data@n1#1 to n3");
@@ -376,8 +408,8 @@ fn a_tie_to_several_hosts_keeps_the_live_ones_and_their_tasks() {
 
     assert_eq!(["web.1", "web.2"].map(|slot| location(&mut world, slot)), ["n3", "n2"]);
     assert_eq!(world.newest("web.2").id, survivor);
-    let placement = world.get("web").current.spec.task_template.placement.as_ref().unwrap();
-    assert_eq!(placement.constraints, ["node.hostname in (n2, n3)"]);
+    assert_eq!(render_specs(&world), specs);
+    assert_eq!(Vec::from_iter(&homes(&world)[0].nodes), ["n2", "n3"]);
 }
 
 #[test]
@@ -392,4 +424,145 @@ fn a_restore_keeps_the_constraint_that_an_admin_has_set_for_the_stack() {
     let refusal = restore(&mut world, of("/data"), "");
 
     assert!(refusal.contains("constraints not satisfied"), "{refusal}");
+}
+
+#[test]
+fn a_policy_that_requires_the_tie_later_overrides_its_home() {
+    let mut world = with_returned_host(&SHOP);
+
+    let mut policy = StackPolicy::new(StackPolicyId::from_random([1; 16]), "shop");
+    policy.constraints.insert(format!("node.id == {}", world.node_id("n1")));
+    world.commit(Actor::Operator, vec![Change::create(Object::StackPolicy(Arc::new(policy)))]);
+    world.settle_for(30);
+
+    assert_eq!(location(&mut world, "port.1"), "n1");
+}
+
+#[test]
+fn a_home_serves_no_service_of_another_stack() {
+    let world = with_returned_host(&SHOP);
+    let mut spec = ServiceSpec::clone(&world.get("port").current.spec);
+
+    label(STACK_LABEL, "other")(&mut spec);
+
+    assert_eq!(SpecConstraints::of(&spec).tied_node(&world.state), Some(world.node_id("n1")));
+}
+
+#[test]
+fn the_start_of_a_restore_passes_the_version_gate_and_moves_no_task() {
+    let mut world = project(&SHOP);
+    world.add_node("n2");
+    world.down("n1");
+
+    let started = start_restore(&world.state, of("/data"), world.now, &mut world.ids).unwrap();
+    let batch = Batch { by: Actor::Operator, guards: Vec::new(), changes: started.changes };
+    assert_eq!(Requirement::unmet(&world.state, &batch), Some(Requirement::HOMES));
+    world.commit(Actor::Operator, batch.changes);
+    world.settle_for(30);
+    assert_ne!(location(&mut world, "port.1"), "n2");
+
+    world.commit(Actor::Planner, Vec::from_iter(delete_unused_homes(&world.state)));
+    assert_eq!(homes(&world), []);
+}
+
+#[test]
+fn a_restored_cluster_with_a_tie_admits_no_manager_without_homes() {
+    let world = restored(project(&SHOP));
+
+    assert!(Requirement::HOMES.is_met(&world.state));
+}
+
+/// Returns the spec of `port` as a deployment that has chosen the node writes it.
+fn deploy_port(world: &World, constraints: &[&str], node: &str) -> ServiceSpec {
+    let deployed = &world.get("port").current.spec;
+    let mut spec = ServiceSpec::clone(deployed);
+    constrain(constraints)(&mut spec);
+
+    add_tie(&world.state, &mut spec, Some(deployed), world.node_id(node));
+    spec
+}
+
+#[test]
+fn a_deployment_that_chooses_the_home_changes_no_spec() {
+    let world = with_returned_host(&SHOP);
+
+    assert_eq!(deploy_port(&world, &[], "n2"), *world.get("port").current.spec);
+}
+
+#[test]
+fn a_deployment_gets_the_former_node_and_its_rollback_the_home() {
+    for is_in_file in [false, true] {
+        let mut world = with_returned_host(&SHOP);
+        let by_id = format!("node.id=={}", world.node_id("n1"));
+        let constraint = if is_in_file { by_id.as_str() } else { "node.hostname==n1" };
+
+        let deployed = deploy_port(&world, &[constraint], "n1");
+        world.update("port", |spec| *spec = deployed);
+        world.settle_for(30);
+        assert_eq!(["port.1", "db.1"].map(|slot| location(&mut world, slot)), ["n1", "n2"]);
+
+        let rollback = swarm_planner::commands::rollback_service(world.get("port"), world.now);
+        world.commit(Actor::Operator, rollback.unwrap());
+        world.settle_for(30);
+        assert_eq!(location(&mut world, "port.1"), "n2");
+    }
+}
+
+#[test]
+fn a_client_that_adds_the_former_constraint_again_gets_that_node() {
+    let mut world = with_returned_host(&SHOP);
+    let tied = Arc::clone(&world.get("port").current.spec);
+    assert!(end_renamed_homes(&world.state, Some(&tied), &tied).is_none());
+    world.update("port", constrain(&[]));
+
+    let ended = end_renamed_homes(&world.state, Some(&world.get("port").current.spec), &tied);
+    world.commit(Actor::Operator, Vec::from_iter(ended));
+    world.update("port", |spec| *spec = ServiceSpec::clone(&tied));
+    world.settle_for(30);
+
+    assert_eq!(["port.1", "db.1"].map(|slot| location(&mut world, slot)), ["n1", "n2"]);
+}
+
+/// `db` has a tie to the host name n1, and runs on n2 from its backup. n1 is back.
+fn with_restored_hostname() -> World {
+    let mut world = saved(cluster_of(1).service_with("db", 1, |spec| {
+        label(TIED_LABEL, "true")(spec);
+        constrain(&["node.hostname==n1"])(spec);
+        bind(spec, "/data");
+    }));
+    world.add_node("n2");
+    world.down("n1");
+    restore(&mut world, of("/data"), "");
+    complete(&mut world);
+
+    world.node_state("n1", NodeState::Ready);
+    world.settle_for(30);
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    world
+}
+
+#[test]
+fn the_home_of_a_host_name_returns_with_the_adopted_data() {
+    let mut world = with_restored_hostname();
+
+    return_to_n1(&mut world, "db", "/data");
+
+    assert_eq!(location(&mut world, "db.1"), "n1");
+    assert_eq!(homes(&world), []);
+}
+
+#[test]
+fn a_removed_service_keeps_its_home_only_with_its_data() {
+    let mut world = with_returned_host(&[("db", "/data"), ("port", "")]);
+    let db = Arc::clone(&world.get("db").current.spec);
+    assert!(delete_unused_homes(&world.state).is_none());
+
+    for name in ["db", "port"] {
+        world.commit(Actor::Operator, swarm_planner::commands::remove_service(world.get(name)));
+    }
+    world.settle_for(30);
+    world.commit(Actor::Planner, Vec::from_iter(delete_unused_homes(&world.state)));
+
+    assert_eq!(Vec::from_iter(&homes(&world)[0].services), ["db"]);
+    assert!(end_renamed_homes(&world.state, None, &db).is_none());
 }
