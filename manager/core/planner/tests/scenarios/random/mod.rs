@@ -2,10 +2,12 @@
 //! plans, and a healed cluster converges.
 
 mod database;
+mod disks;
 mod members;
 mod operator;
 mod sidecars;
 mod stops;
+mod unlabelled;
 mod whole_stack;
 
 use crate::world::{GIB, World, constrain, host_port, label, restart};
