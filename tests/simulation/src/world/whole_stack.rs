@@ -16,7 +16,9 @@ use super::{
 };
 use crate::{
     client::{self, call},
-    data::{DataWorld, STICKY_VOLUME, UNLABELLED, UNLABELLED_VOLUME, check_data},
+    data::{
+        DataWorld, STICKY_VOLUME, UNLABELLED, UNLABELLED_VOLUME, check_data, has_reported_files,
+    },
     intruder,
     net::Connector,
     topology::{addr, node_id},
@@ -236,20 +238,27 @@ pub(super) fn check_state(state: &State) -> Result<(), String> {
     }
 }
 
-/// Whether the sticky volume may lose its label, and both volumes have data to lose. The operator
-/// may have drained the node of the database before its first write, and may leave it so until the
-/// faults end.
+/// Whether the sticky volume may lose its label, and both volumes have data to lose.
 fn has_data(world: &World) -> bool {
     let state = &world.newest;
-    let is_written = |name| world.volumes.last_written_node(name).is_some();
-    let is_inactive =
-        |id| state.node(id).is_some_and(|node| node.api.spec.availability != Availability::Active);
-    let sticky =
-        state.volumes().named(STICKY_VOLUME).filter(|volume| volume.sticky_service.is_some());
-    is_written(UNLABELLED_VOLUME)
-        && sticky.is_some_and(|it| {
-            is_written(STICKY_VOLUME) || it.homes().any(|(id, _)| is_inactive(id))
-        })
+    let sticky = state.volumes().named(STICKY_VOLUME);
+    let is_label_recorded = sticky.is_some_and(|volume| volume.sticky_service.is_some());
+    let has_sticky_files = world.volumes.last_written_node(STICKY_VOLUME).is_some();
+    let has_unlabelled_files =
+        has_reported_files(&DataWorld { newest: state, volumes: &world.volumes });
+
+    is_label_recorded
+        && (has_sticky_files || has_inactive_home(state, STICKY_VOLUME))
+        && (has_unlabelled_files || has_inactive_home(state, UNLABELLED_VOLUME))
+}
+
+/// The operator may drain the node of a volume before its first write, and leave it so until the
+/// faults end.
+fn has_inactive_home(state: &State, name: &str) -> bool {
+    let Some(volume) = state.volumes().named(name) else { return false };
+
+    let mut homes = volume.homes().filter_map(|(id, _)| state.node(id));
+    homes.any(|node| node.api.spec.availability != Availability::Active)
 }
 
 fn describe_open_work(state: &State) -> Option<String> {
