@@ -76,7 +76,7 @@ run_chaos() {
 }
 
 run_data() (
-	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$seed}"
+	export SWARM_DATA_SEED="${SWARM_DATA_SEED:-$seed}" SWARM_UNLABELLED_DATA=yes
 	run_checks "SWARM_DATA_STEPS=${SWARM_DATA_STEPS:-50}" "data: PostgreSQL"
 )
 

@@ -5,6 +5,8 @@ mod compose_life;
 mod homes;
 mod postgres;
 mod prunes;
+mod unlabelled;
+mod unlabelled_postgres;
 
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
@@ -18,6 +20,10 @@ const CHECKS: &[Check<Cluster>] = &[
     (
         "PostgreSQL keeps every row through random operations",
         postgres::random_operations_lose_no_row,
+    ),
+    (
+        "without a label, data holds its task, and a cache or an empty volume does not",
+        unlabelled::only_data_holds_a_task,
     ),
     ("a renamed service takes over its host port", homes::a_rename_takes_over_a_host_port),
     (
@@ -56,7 +62,14 @@ const CHECKS: &[Check<Cluster>] = &[
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    vec![Scenario::new("data", CheckOrder::Independent, || Cluster::formed(1, 2), CHECKS)]
+    let mut scenarios =
+        vec![Scenario::new("data", CheckOrder::Independent, || Cluster::formed(1, 2), CHECKS)];
+
+    // It takes minutes, so `make test-long PART=data` runs it.
+    if std::env::var_os("SWARM_UNLABELLED_DATA").is_some() {
+        scenarios.push(unlabelled_postgres::scenario());
+    }
+    scenarios
 }
 
 fn idle_service() -> Value {
