@@ -46,14 +46,15 @@ pub(crate) fn write_sticky(volumes: &SimulatedVolumes, name: &str) -> Result<(),
 
 /// Whether the service without labels has written, and its node has reported the files.
 pub(crate) fn has_reported_files(world: &DataWorld<'_>) -> bool {
-    find_written_copy(world).is_some_and(|copy| copy.condition == CopyCondition::Present)
+    find_written_copy(world)
+        .is_some_and(|copy| copy.condition == CopyCondition::Present && !copy.is_blank)
 }
 
 /// A container behind a partition may start without a report, or run on an empty volume beside its
 /// successor. It gets no requests, so it writes nothing.
 fn write_unlabelled(world: &DataWorld<'_>, placements: &mut PlacementTrace) -> Result<(), String> {
     if let Some(copy) = find_written_copy(world) {
-        placements.is_reported_empty = copy.condition == CopyCondition::Empty;
+        placements.is_reported_empty = copy.is_blank || copy.condition == CopyCondition::Empty;
     }
 
     let mut writers = world.volumes.writers(UNLABELLED_VOLUME);

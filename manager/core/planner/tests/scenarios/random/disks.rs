@@ -30,7 +30,7 @@ pub(super) struct Disks {
     filled: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
-/// A volume or a bind in a running container.
+/// A volume or a bind of a task on a node that is up.
 pub(super) struct OpenMount {
     pub(super) task: Arc<Task>,
     pub(super) service: String,
@@ -140,6 +140,8 @@ impl Disks {
 
     /// As an agent does, each node reports only the copies that a service needs.
     fn report(&self, world: &mut World) {
+        let mounts = list_mounts(&world.state, TaskState::Assigned);
+
         for (node, claims) in claimed_copies(&world.state) {
             if !is_up(&world.state, node) {
                 continue;
@@ -149,10 +151,18 @@ impl Disks {
             for claim in claims.into_iter().filter(|claim| claim.role == CopyRole::Current) {
                 let has_files =
                     self.filled.get(&claim.name).is_some_and(|holders| holders.contains(&node));
-                let condition =
-                    if has_files { CopyCondition::Present } else { CopyCondition::Empty };
+                let is_mounted =
+                    mounts.iter().any(|mount| mount.node == node && mount.name == claim.name);
+
+                // A task may write at any time, so a mounted copy is at most blank.
+                let condition = if has_files || is_mounted {
+                    CopyCondition::Present
+                } else {
+                    CopyCondition::Empty
+                };
+                let is_blank = !has_files && claim.is_blank.is_some();
                 let recorded_at = claim.recorded_at;
-                reports.push(CopyReport { name: claim.name, recorded_at, condition });
+                reports.push(CopyReport { name: claim.name, recorded_at, condition, is_blank });
             }
 
             commit(world, record_conditions(&world.state, node, &reports, world.now));
@@ -160,11 +170,19 @@ impl Disks {
     }
 }
 
-/// Reads the mounts from the specs, so that the model shares no fault with the planner.
+/// Returns the mounts of the containers that run.
 pub(super) fn list_open_mounts(state: &State) -> Vec<OpenMount> {
+    list_mounts(state, TaskState::Running)
+}
+
+/// Returns the mounts of the tasks that have reached this state and have not ended. Reads them from
+/// the specs, so that the model shares no fault with the planner.
+fn list_mounts(state: &State, reached: TaskState) -> Vec<OpenMount> {
+    let live_states = reached..=TaskState::Running;
+
     let mut open = Vec::new();
-    for task in state.tasks().filter(|task| task.status.state == TaskState::Running) {
-        let node = task.node_id.expect("a running task has a node");
+    for task in state.tasks().filter(|task| live_states.contains(&task.status.state)) {
+        let node = task.node_id.expect("an assigned task has a node");
         if !is_up(state, node) {
             continue;
         }
