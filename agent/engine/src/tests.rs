@@ -75,6 +75,7 @@ async fn requests_have_the_paths_of_the_engine_api() {
     let forced = engine.remove_container("c", Removal { force: true, anonymous_volumes: true });
     dockerd.expect(forced, "DELETE /containers/c?force=1&v=1").await;
 
+    dockerd.expect(engine.image_disk_usage(), "GET /system/df?type=image").await;
     dockerd.expect(engine.inspect_image("a/b:1"), "GET /images/a/b:1/json").await;
     dockerd
         .expect(engine.tag_image("i", "a:5/b:1"), "POST /images/i/tag?repo=a%3A5%2Fb&tag=1")

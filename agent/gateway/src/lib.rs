@@ -31,8 +31,8 @@
 //!   attaches standalone containers.
 //! - `containers/` (`ContainerApi`): edits the engine's containers and events.
 //! - `host/` (`HostApi`, `ImagePinning`): info, doctor, events and the membership of this host.
-//!   `volumes/guard.rs` keeps claimed volumes from a prune, and `image_pinning.rs` pins a tag to the
-//!   digest of its config.
+//!   `volumes/guard.rs` and `image_prune.rs` keep what the swarm needs from a prune.
+//!   `image_pinning.rs` pins a tag to the digest of its config.
 //! - `remote/` (`RemoteAccess`): finds a container on another node, and passes the request on.
 //! - `cluster/` (`ClusterSocket`, `Nodes`, `NodeApi`): the cluster socket: merges the responses of
 //!   all nodes. `create.rs` places a container.

@@ -4,7 +4,7 @@ use super::{
     backends::{engine::PassThrough as _, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
-    host::{HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image},
+    host::{HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image, prune_images},
     http::{
         body,
         connection::serve_connection,
@@ -27,7 +27,7 @@ use swarm_host::membership::Membership;
 use swarm_network::Networks;
 use swarm_protocol::Caller;
 use swarm_tasks::{executor::docker::TaskFiles, images::Images, volumes::Volumes};
-use swarm_types::ApiVersion;
+use swarm_types::{ApiVersion, LocalNodeState};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -326,6 +326,10 @@ impl Gateway {
             }
             Handler::Survey => node.survey(request).await,
             Handler::FetchImage => node.fetch_image(request).await,
+            Handler::PruneImages => match &node.images {
+                Some(images) if self.is_member() => prune_images(engine, images, target).await,
+                _ => engine.forward(request, target).await,
+            },
             Handler::VolumeStream => {
                 let volumes = self.volumes.clone().ok_or_else(status::page_not_found)?;
                 Ok(accept_volume_stream(volumes, request))
@@ -333,7 +337,9 @@ impl Gateway {
             Handler::RemoveLocalVolume => {
                 self.volume_guard.remove(engine, request, target, name).await
             }
-            Handler::PruneVolumes => self.volume_guard.prune(engine, request, target).await,
+            Handler::PruneVolumes => {
+                self.volume_guard.prune(engine, request, target, self.is_member()).await
+            }
             Handler::Merge(merged) => {
                 self.cluster(call)
                     .serve_merged(merged, &request.into_parts().0.method, target)
@@ -349,6 +355,11 @@ impl Gateway {
             Handler::CreateVolume => self.cluster(call).create_volume(request, target).await,
             Handler::RemoveVolume => self.cluster(call).remove_volume(name, target).await,
         }
+    }
+
+    /// Includes a node that is locked, or that has lost its managers.
+    fn is_member(&self) -> bool {
+        self.host.membership.view().state != LocalNodeState::Inactive
     }
 
     fn remote<'a>(&'a self, Call { socket, caller, .. }: Call<'a>) -> RemoteAccess<'a> {

@@ -38,7 +38,7 @@ use swarm_tasks::{
     images::Images,
     log_files::LogArchive,
     selinux::Selinux,
-    volumes::Volumes,
+    volumes::{VolumeRetention, Volumes},
 };
 use systemd::InheritedSockets;
 use tokio::{
@@ -183,10 +183,11 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
 
     let (streams_tx, streams_rx) = mpsc::channel(1);
     let task_files = executor.task_files();
-    let volume_guard = VolumeGuard::new(
-        executor.local_data().protected_volumes().subscribe(),
-        config.hostname.clone(),
-    );
+    let claims_rx = executor.local_data().protected_volumes().subscribe();
+    let retention =
+        VolumeRetention::load(paths.state_dir.join("volume-releases.json"), claims_rx.clone());
+    loops.spawn(stop.clone().run_until_cancelled_owned(retention.clone().run()));
+    let volume_guard = VolumeGuard::new(claims_rx, Some(retention), config.hostname.clone());
     let host = HostContext {
         metrics,
         streams_tx,

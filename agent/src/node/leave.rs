@@ -183,7 +183,7 @@ impl NodeLoop {
         }
 
         remove_task_files(&self.host).await;
-        self.host.executor.local_data().protect_volumes(&[]);
+        self.host.executor.local_data().protect_volumes(&[], &[]);
         self.host.networks.leave_cluster();
         if !self.host.networks.wait_until_cleared().await {
             tracing::warn!("the cluster networks are not removed yet; retrying in the background");

@@ -118,7 +118,7 @@ pub(crate) async fn initial_state(host: &HostContext) -> Result<State, NodeStart
 
             wipe(&host.paths).map_err(NodeStartError::Wipe)?;
             remove_task_files(host).await;
-            host.executor.local_data().protect_volumes(&[]);
+            host.executor.local_data().protect_volumes(&[], &[]);
             host.networks.leave_cluster();
             Ok(State::Inactive { error: String::new() })
         }

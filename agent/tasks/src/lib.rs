@@ -20,10 +20,12 @@
 //!   cluster networks with the engine's own drivers.
 //! - `images/`: builds with BuildKit (`build/`), sends and fetches the layers of images, records
 //!   the times of tags (`tag_times.rs`), and removes old images (`gc.rs`, by default those of
-//!   `fetched.rs`). `resolution.rs` decides which image a tag names.
+//!   `fetched.rs`). `resolution.rs` decides which image a tag names, and `needed.rs` which
+//!   images stay.
 //! - `logs.rs`, `log_files/`: sends the logs of tasks; searches them, and keeps those of removed
 //!   containers (`archive.rs`, `retention.rs`).
-//! - `volumes/`: gives `crates/volumes` the engine and the containers of this node.
+//! - `volumes/`: gives `crates/volumes` the engine and the containers of this node. `retention.rs`
+//!   decides how long a prune keeps the data of a removed service.
 //! - `task_sockets/`: the sockets of service accounts. `agent/src/member/` tunnels their bytes to a
 //!   manager, so the agent decides no right.
 //! - `selinux.rs`: the labels of all files and sockets that the agent mounts into containers.

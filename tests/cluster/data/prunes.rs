@@ -7,6 +7,7 @@ use super::{
 };
 use anyhow::{Result, ensure};
 use swarm_testkit::{BUSYBOX, Cluster, SLEEP};
+use swarm_tests::TIMEOUT;
 use swarm_tests::services::{
     all_containers, create, remove, swarm_stdout, wait_for_container, wait_for_pending,
     wait_for_replacement,
@@ -26,7 +27,16 @@ pub(super) fn an_idle_schedule_keeps_its_volume(cluster: &Cluster) -> Result<()>
         .docker(&["volume", "ls", "--quiet", "--filter=name=reports", "--filter=name=unrelated"])?
         .lines()?;
     ensure!(volumes == ["reports"], "the prune has left {volumes:?}");
-    remove(cluster, &["yearly"])
+
+    // The data outlasts its service too, until the operator names the volume.
+    remove(cluster, &["yearly"])?;
+    cluster.until("the retention of the volume", TIMEOUT, || {
+        let report = cluster.swarm(3, &["volume", "prune", "--all", "--force"])?.ok()?;
+        ensure!(report.contains("\nreports, until "), "{report}");
+        Ok(())
+    })?;
+    prune_host(cluster, 3)?;
+    cluster.docker(3, &["volume", "rm", "reports"])?.ok().map(drop)
 }
 
 pub(super) fn a_loss_stays_until_it_is_forgotten(cluster: &Cluster) -> Result<()> {

@@ -31,7 +31,7 @@ const IDLE_SERVICE: &str = "services: {app: {build: source, deploy: {replicas: 0
 pub(super) fn a_source_folder_runs_on_all_nodes(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "built")?;
     stack.write("token", "abc")?;
-    stack.write("Dockerfile", &format!("FROM {SLEEP} AS app{STEPS}"))?;
+    stack.write("Dockerfile", &format!("FROM {SLEEP} AS app\nLABEL build=built{STEPS}"))?;
     expect_exit(&stack.deploy(THREE_SERVICES, "")?, 1, &["service app", "--build"])?;
     let deploy = |version, flags| {
         stack.write("version", version)?;
@@ -73,6 +73,19 @@ pub(super) fn a_source_folder_runs_on_all_nodes(cluster: &Cluster) -> Result<()>
     expect_exit(&stack.swarm("stack deploy --plan saved built")?, 0, &[])?;
     wait_for_version(cluster, "built_app", 3, 2)?;
     stack.docker("image prune --force")?.ok()?;
+
+    // Only the history of the stack needs the first build. The label spares the other checks.
+    let prune = |host, kind, flags: &[&str]| {
+        let line = [&[kind, "prune", "--force", "--filter", "label=build=built"], flags].concat();
+        cluster.docker(host, &line)?.ok()
+    };
+    for host in 1..=3 {
+        prune(host, "container", &[])?;
+        prune(host, "image", &["--all"])?;
+    }
+    let kept = stack.swarm("system prune --all --force --filter label=build=built")?;
+    expect_exit(&kept, 0, &["Kept Images:", "a rollback needs it"])?;
+
     expect_exit(&stack.swarm("stack rollback --to 1 built")?, 0, &[])?;
     wait_for_version(cluster, "built_app", 3, 1)
 }

@@ -162,6 +162,11 @@ impl Engine {
         })
     }
 
+    /// An engine before API 1.42 also measures its containers and volumes.
+    pub fn image_disk_usage(&self) -> EngineRequest<Value> {
+        self.get("/system/df").query("type", "image").returns(read_json)
+    }
+
     /// # Panics
     /// If `reference` has no tag.
     pub fn tag_image(&self, image: &str, reference: &str) -> EngineRequest<()> {

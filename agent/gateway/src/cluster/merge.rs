@@ -72,6 +72,13 @@ impl MergedRequest {
     }
 
     fn name_node(self, response: &mut Value, node: &NodeSummary) {
+        if self == Self::Prune {
+            let kept = response.get_mut("Kept").and_then(Value::as_array_mut);
+            for entry in kept.into_iter().flatten().filter_map(Value::as_object_mut) {
+                entry.insert("Node".to_owned(), node.hostname.as_str().into());
+            }
+        }
+
         for pointer in self.lists() {
             let items = response.pointer_mut(pointer).and_then(Value::as_array_mut);
             for item in items.into_iter().flatten() {
@@ -213,6 +220,15 @@ mod tests {
             .map(|tags| json!([{"Id": "a", "RepoTags": tags}]));
         let expected = json!([{"Id": "a", "RepoTags": ["shop:1", "shop:2"], "Labels": {LABEL_NODE_NAME: "h1,h2"}}]);
         assert_eq!(merge(MergedRequest::Images, lists, 0), expected);
+    }
+
+    #[test]
+    fn a_kept_object_names_its_node() {
+        let reports = [json!({}), json!({"Kept": [{"Name": "data"}]})];
+
+        let merged = merge(MergedRequest::Prune, reports, 0);
+
+        assert_eq!(merged, json!({"Kept": [{"Name": "data", "Node": "h2"}]}));
     }
 
     #[test]

@@ -5,13 +5,16 @@ mod doctor;
 mod engine_check;
 mod events;
 mod image_pinning;
+mod image_prune;
 mod info;
+mod kept;
 mod membership;
 mod version;
 mod volumes;
 
 pub(super) use build::build_image;
 pub(super) use image_pinning::ImagePinning;
+pub(super) use image_prune::prune_images;
 pub use volumes::guard::VolumeGuard;
 pub(super) use volumes::stream::accept_volume_stream;
 

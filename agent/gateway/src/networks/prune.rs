@@ -27,32 +27,13 @@ use swarm_types::Timestamp;
 
 const UNMATCHABLE_LABEL: &str = "com.docker.swarm.network=";
 
-/// Parses `until`: a duration before now, a timestamp, or seconds since the Unix epoch.
-fn parse_until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
-    let Some(word) = filters.words("until").first().copied() else { return Ok(None) };
-
-    let ago = swarm_template::duration::parse(word)
-        .ok()
-        .and_then(|span| now.as_nanos().checked_sub(span));
-    let seconds = || word.parse().ok().and_then(|seconds: i64| seconds.checked_mul(1_000_000_000));
-    let until =
-        ago.or_else(seconds).map(Timestamp::from_nanos).or_else(|| Timestamp::parse(word).ok());
-
-    until.map(Some).ok_or_else(|| {
-        ApiError::new(StatusCode::BAD_REQUEST, format!("Invalid until filter: '{word}'"))
-    })
-}
-
 fn is_selected(filters: &Filters, network: &Value, until: Option<Timestamp>) -> bool {
     let created = || network["Created"].as_str().and_then(|text| Timestamp::parse(text).ok());
     let is_kept =
         is_hidden_network(network) || is_predefined(network) || network["ConfigOnly"] == true;
-    let excluded = filters.words("label!");
-    let is_excluded = !excluded.is_empty() && has_all(&network["Labels"], &excluded);
     let is_old_enough = until.is_none_or(|until| created().is_some_and(|created| created <= until));
-    let has_required_labels = has_all(&network["Labels"], &filters.words("label"));
 
-    !is_kept && is_old_enough && has_required_labels && !is_excluded
+    !is_kept && is_old_enough && filters.selects_labels(&network["Labels"])
 }
 
 /// The engine prunes no config-only network.
@@ -118,7 +99,7 @@ impl NetworkApi {
         filters: &Filters,
         target: &Target,
     ) -> Result<Vec<Value>, ApiError> {
-        let until = parse_until(filters, Timestamp::from_system(SystemTime::now()))?;
+        let until = filters.parse_until(Timestamp::from_system(SystemTime::now()))?;
         let listed = self.engine.list_networks().in_version(target.version).response().await?;
 
         let mut removed = Vec::new();
@@ -186,7 +167,7 @@ mod tests {
         };
         let is_pruned = |text: &str, more: Value| {
             let filters = filters(text);
-            is_selected(&filters, &network(more), parse_until(&filters, now).expect("a time"))
+            is_selected(&filters, &network(more), filters.parse_until(now).expect("a time"))
         };
         for (text, expected) in [
             (r#"{"label!":{"keep":true}}"#, false),
@@ -208,6 +189,6 @@ mod tests {
         ] {
             assert!(!is_pruned(r#"{"label!":["other"]}"#, kept.clone()), "{kept}");
         }
-        assert!(parse_until(&filters(r#"{"until":["soon"]}"#), now).is_err());
+        assert!(filters(r#"{"until":["soon"]}"#).parse_until(now).is_err());
     }
 }

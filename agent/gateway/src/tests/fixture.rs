@@ -7,7 +7,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{
     convert::Infallible,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 use swarm_agent_peers::{engine::FakeDockerd, raw::call};
@@ -82,6 +82,13 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) async fn new() -> Self {
+        Self::with_services(|_, _| NodeServices::default()).await
+    }
+
+    /// `services` receives the engine and the directory of the test.
+    pub(crate) async fn with_services(
+        services: impl FnOnce(&Engine, &Path) -> NodeServices,
+    ) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = dir.path().join("swarm.sock");
         let node = Arc::new(FakeNode::default());
@@ -90,7 +97,7 @@ impl Fixture {
             &engine,
             Arc::clone(&node) as Arc<dyn Membership>,
             dir.path().join("manager.sock"),
-            NodeServices::default(),
+            services(&engine, dir.path()),
         );
         let listener = Listener::bind(&Endpoint::Unix(socket.clone()), None).await.expect("binds");
         let stop = CancellationToken::new();

@@ -4,5 +4,6 @@ mod engine_versions;
 mod failed_lookups;
 mod fixture;
 mod merged_responses;
+mod prunes;
 mod recorded_engine;
 mod requests;

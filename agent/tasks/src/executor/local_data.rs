@@ -1,15 +1,14 @@
 //! The operations on the volumes and the bind sources of this host. `worker/copies` decides what
 //! their results mean.
 
-use super::ExecutorFuture;
+use super::{ExecutorFuture, VolumeClaims};
 use futures_util::stream::BoxStream;
-use std::collections::BTreeSet;
-use swarm_types::claims::{ClaimedCopy, is_bind_path};
+use swarm_types::claims::ClaimedCopy;
 use swarm_volumes::{CopyMarker, VolumeDirectory};
 use tokio::sync::watch;
 
 /// The volumes that the agent's sockets do not delete. `None` until the agent knows them.
-pub type ProtectedVolumes = Option<BTreeSet<String>>;
+pub type ProtectedVolumes = Option<VolumeClaims>;
 
 pub trait LocalData: Send + Sync {
     /// `name` is that of a volume, or the path of a bind.
@@ -28,11 +27,15 @@ pub trait LocalData: Send + Sync {
 
     fn protected_volumes(&self) -> &watch::Sender<ProtectedVolumes>;
 
-    fn protect_volumes(&self, claims: &[ClaimedCopy]) {
-        let protected =
-            claims.iter().filter(|claim| claim.is_protected && !is_bind_path(&claim.name));
-        self.protected_volumes()
-            .send_replace(Some(protected.map(|claim| claim.name.clone()).collect()));
+    /// `mounted` has the volumes of the node's tasks.
+    fn protect_volumes(&self, claims: &[ClaimedCopy], mounted: &[String]) {
+        let newest = Some(VolumeClaims::new(claims, mounted));
+
+        self.protected_volumes().send_if_modified(|held| {
+            let has_changed = *held != newest;
+            *held = newest;
+            has_changed
+        });
     }
 }
 

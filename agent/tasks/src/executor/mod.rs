@@ -36,6 +36,7 @@ mod pull_failure;
 mod slot_volumes;
 mod task_error;
 mod throttle;
+mod volume_claims;
 
 pub use crate::log_files::LogChunks;
 pub use container_config::{Attachment, ContainerConfig, ContainerConfigError, NodeContext};
@@ -45,6 +46,7 @@ pub use local_data::{CopyObservation, LocalData, ProtectedVolumes};
 pub use pull_failure::PullFailure;
 pub use swarm_host::engine_error::{ExecutorError, ExecutorFuture};
 pub(crate) use task_error::TaskError;
+pub use volume_claims::VolumeClaims;
 
 use futures_util::{
     StreamExt as _,

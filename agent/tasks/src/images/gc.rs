@@ -11,9 +11,9 @@ use std::{
     path::PathBuf,
     time::{Duration, SystemTime},
 };
-use swarm_engine::{ContainerListing, Engine, EngineImage};
+use swarm_engine::{EngineImage, ImageListing};
 use swarm_host::{blocking::run_blocking, disk::DiskUsage, engine_dirs::EngineDirs};
-use swarm_protocol::images::ImageName;
+use swarm_protocol::images::{ImageList, ImageName};
 use swarm_types::{Timestamp, error_chain::chain};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -41,17 +41,6 @@ impl Images {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
-    }
-
-    /// Drops the images of services, of their revisions and of running tasks.
-    pub async fn without_needed(
-        &self,
-        mut names: BTreeSet<ImageName>,
-    ) -> Result<BTreeSet<ImageName>, ImageError> {
-        let needed =
-            self.managers()?.needed(&names.iter().map(ImageName::to_string).collect()).await?;
-        names.retain(|name| !needed.contains(&name.to_string()));
-        Ok(names)
     }
 
     async fn locate_image_dirs(&self) -> Result<Vec<PathBuf>, ImageError> {
@@ -84,20 +73,18 @@ impl Images {
             return Ok(());
         }
 
-        // The list precedes the question, so a task that causes a listed image is in the manager's
-        // state.
-        let images = self.engine.inspect_all_images().await?;
-        let needed = self.managers()?.needed(&images.iter().flat_map(names_of).collect()).await?;
-        let in_use = list_used_images(&self.engine).await?;
+        let images = self.list_unused().await?;
+        let needed_ids = self.select_needed(&images).await?;
 
+        let ImageList(present) = self.engine.list_images(ImageListing::Final).await?;
         let mut gone: BTreeSet<_> = records
             .iter()
             .map(|(id, _)| id.clone())
-            .filter(|id| images.iter().all(|image| image.id != *id))
+            .filter(|id| present.iter().all(|image| image.id != *id))
             .collect();
 
         let now = Timestamp::from_system(SystemTime::now());
-        for image in removable(images, &records, &needed, &in_use, now) {
+        for image in removable(images, &records, &needed_ids, now) {
             let percent = if is_fetched(&image, &records) {
                 Some(percent_for_fetched)
             } else {
@@ -152,20 +139,11 @@ fn is_any_above(dirs: &[PathBuf], percent: u8) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Returns the ids of the images of all containers, also of those that do not run.
-async fn list_used_images(engine: &Engine) -> Result<Vec<String>, ImageError> {
-    let containers = engine.list_containers(ContainerListing::All, &[]).json_items().await?;
-
-    let ids = containers.iter().filter_map(|container| container["ImageID"].as_str());
-    Ok(ids.map(str::to_owned).collect())
-}
-
 /// Returns the oldest image first.
 fn removable(
     mut images: Vec<EngineImage>,
     records: &[FetchRecord],
-    needed: &BTreeSet<String>,
-    in_use: &[String],
+    needed_ids: &BTreeSet<String>,
     now: Timestamp,
 ) -> Vec<EngineImage> {
     images.retain(|image| {
@@ -174,21 +152,11 @@ fn removable(
         let is_new = !is_only_for_tasks
             && !is_fetched(image, records)
             && now.since(image.tagged_at()) < NEW_IMAGE_GRACE;
-        !is_new
-            && !in_use.contains(&image.id)
-            && !names_of(image).any(|name| needed.contains(&name))
+        !is_new && !needed_ids.contains(&image.id)
     });
 
     images.sort_by_key(EngineImage::tagged_at);
     images
-}
-
-/// Returns the names under which a service may refer to the image.
-fn names_of(image: &EngineImage) -> impl Iterator<Item = String> {
-    let names = image
-        .references()
-        .flat_map(|reference| [ImageName::from_agent_tag(reference), ImageName::parse(reference)]);
-    names.flatten().map(String::from).chain([image.id.clone()])
 }
 
 #[cfg(test)]
@@ -196,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn used_needed_and_new_images_stay() {
+    fn needed_and_new_images_stay() {
         let now = Timestamp::from_nanos(1 << 60);
         let image = |id: &str, tag: &str, age_s: u64| EngineImage {
             id: id.to_owned(),
@@ -210,10 +178,9 @@ mod tests {
             image("fetched", "a:shared-1", 0),
             image("built", "a:2", 0),
             image("old", "a:3", 9000),
-            image("used", "a:4", 9000),
             image("needed", "a:shared-5", 9000),
         ];
-        let removed = removable(images, &[], &["a:5".to_owned()].into(), &["used".to_owned()], now);
+        let removed = removable(images, &[], &["needed".to_owned()].into(), now);
         assert_eq!(
             removed.iter().map(|image| image.id.as_str()).collect::<Vec<_>>(),
             ["old", "fetched"]

@@ -28,6 +28,7 @@ mod fetched;
 mod gc;
 mod layer_store;
 mod managers;
+mod needed;
 mod references;
 mod resolution;
 mod source;

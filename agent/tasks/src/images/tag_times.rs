@@ -112,7 +112,8 @@ impl TagTimes {
             return Ok(());
         }
 
-        let mut untagged = engine.list_images(ImageListing::Final).await?.0;
+        // A build may be the parent of the next one.
+        let mut untagged = engine.list_images(ImageListing::All).await?.0;
         untagged
             .retain(|image| image.repo_tags.iter().flatten().all(|tag| tag.starts_with("<none>")));
 

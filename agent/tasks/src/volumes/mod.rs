@@ -2,8 +2,10 @@
 
 mod backups;
 mod engine;
+mod retention;
 
 pub use backups::processes::{BACKUP, FREEZER};
+pub use retention::{Retention, VolumeRetention};
 
 use engine::VolumeHost;
 use std::{

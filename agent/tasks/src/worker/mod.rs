@@ -36,6 +36,7 @@ mod actor;
 mod copies;
 mod former_nodes;
 mod kept_health;
+mod mounted_volumes;
 mod reconciler;
 mod record;
 mod record_store;
@@ -249,7 +250,7 @@ pub async fn load_last_assignment(
         return Ok(NetworkConfig::Unknown);
     }
 
-    executor.local_data().protect_volumes(&view.claims);
+    executor.local_data().protect_volumes(&view.claims, &[]);
     Ok(NetworkConfig::Member(MemberConfig::from_view(node, &view)))
 }
 

@@ -1,11 +1,12 @@
 //! Keeps the volumes that the cluster needs from `POST /volumes/prune` and
-//! `DELETE /volumes/{name}`.
+//! `DELETE /volumes/{name}`. A prune also keeps the data of a removed service for a time.
 //!
 //! The engine's prune has no filter for names, and labels cannot change. So the gateway selects and
 //! removes the other volumes itself.
 
 use crate::{
     backends::{engine::PassThrough as _, nodes::error_of},
+    host::kept::report_kept,
     http::{
         filters::{Filters, has_all},
         reply::{self, Body, parse_success, relay},
@@ -18,16 +19,18 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde_json::{Map, Value, json};
 use std::{
-    collections::BTreeSet,
     path::PathBuf,
     time::{Duration, Instant},
 };
 use swarm_engine::{Engine, EngineError};
 use swarm_host::blocking::run_blocking;
 use swarm_protocol::volumes::replaced_volume_origin;
-use swarm_tasks::executor::ProtectedVolumes;
-use swarm_types::ApiVersion;
-use swarm_volumes::{LABEL_DESTINATION, measure_volume};
+use swarm_tasks::{
+    executor::{ProtectedVolumes, VolumeClaims},
+    volumes::{Retention, VolumeRetention},
+};
+use swarm_types::{ApiVersion, Timestamp};
+use swarm_volumes::{LABEL_DESTINATION, VolumeDirectory, measure_volume};
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,
@@ -40,6 +43,8 @@ const MEASURE_TIME_MAX: Duration = Duration::from_secs(60);
 /// From this version on, a prune removes named volumes only with the filter `all`.
 const ALL_FILTER_API: ApiVersion = ApiVersion::new(1, 42);
 const LABEL_ANONYMOUS: &str = "com.docker.volume.anonymous";
+/// Marks a volume that the agent removes by itself when its time is over.
+const LABEL_KEPT: &str = "swarm.volume.kept";
 const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them \
     when it has reached a manager";
 const NO_ANONYMOUS_PRUNE: &str = "Docker Engine before 23 cannot prune only anonymous volumes: \
@@ -47,6 +52,7 @@ const NO_ANONYMOUS_PRUNE: &str = "Docker Engine before 23 cannot prune only anon
 
 pub struct VolumeGuard {
     protected_rx: watch::Receiver<ProtectedVolumes>,
+    retention: Option<VolumeRetention>,
     hostname: String,
     prune_lock: Mutex<()>,
 }
@@ -54,13 +60,17 @@ pub struct VolumeGuard {
 impl Default for VolumeGuard {
     /// Protects nothing.
     fn default() -> Self {
-        Self::new(watch::channel(Some(BTreeSet::new())).1, String::new())
+        Self::new(watch::channel(Some(VolumeClaims::default())).1, None, String::new())
     }
 }
 
 impl VolumeGuard {
-    pub fn new(protected_rx: watch::Receiver<ProtectedVolumes>, hostname: String) -> Self {
-        Self { protected_rx, hostname, prune_lock: Mutex::new(()) }
+    pub fn new(
+        protected_rx: watch::Receiver<ProtectedVolumes>,
+        retention: Option<VolumeRetention>,
+        hostname: String,
+    ) -> Self {
+        Self { protected_rx, retention, hostname, prune_lock: Mutex::new(()) }
     }
 
     /// A node that does not know its claims allows the removal, because the client has named the
@@ -72,7 +82,7 @@ impl VolumeGuard {
         target: &Target,
         name: &str,
     ) -> Result<Response<Body>, ApiError> {
-        let is_protected = self.wait_for_names().await.is_some_and(|names| names.contains(name));
+        let is_protected = self.wait_for_names().await.is_some_and(|claims| claims.protects(name));
         if !is_protected {
             return engine.forward(request, target).await;
         }
@@ -91,13 +101,15 @@ impl VolumeGuard {
         ))
     }
 
+    /// Keeps nothing on a host that has left its swarm.
     pub(crate) async fn prune(
         &self,
         engine: &Engine,
         request: Request<Incoming>,
         target: &Target,
+        is_member: bool,
     ) -> Result<Response<Body>, ApiError> {
-        let Some(protected) = self.wait_for_names().await else {
+        let Some(claims) = self.wait_for_names().await else {
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, UNKNOWN_CLAIMS));
         };
 
@@ -110,7 +122,7 @@ impl VolumeGuard {
             target.clone()
         };
 
-        if protected.is_empty() {
+        if !is_member && claims.protected.is_empty() {
             return engine.forward(request, target).await;
         }
 
@@ -120,10 +132,8 @@ impl VolumeGuard {
             ApiError::new(StatusCode::CONFLICT, "a prune operation is already running")
         })?;
 
-        // No volume has both values. The engine only validates the filters and emits its event.
-        let mut unmatchable = filters.clone();
-        unmatchable.add("label", "swarm=0");
-        let empty_prune = target.with_query(unmatchable.query_with("label", "swarm=1"));
+        // The engine only validates the filters and emits its event.
+        let empty_prune = target.with_query(filters.unmatchable_query());
         let validated = engine.fetch(Method::POST, &empty_prune, Bytes::new()).await?;
         if !validated.status.is_success() {
             return Ok(relay(validated));
@@ -135,9 +145,16 @@ impl VolumeGuard {
         let listed: Value = parse_success(&response).ok_or_else(|| error_of(&response))?;
 
         let mut deleted = Vec::new();
+        let mut kept = Vec::new();
         let mut reclaimed = 0_u64;
         for volume in listed["Volumes"].as_array().cloned().unwrap_or_default() {
-            if !is_selected(&volume, &filters, api) || self.protects(&volume) {
+            if !is_selected(&volume, &filters, api) {
+                continue;
+            }
+
+            let name = volume["Name"].as_str().unwrap_or_default();
+            if let Some((reason, until)) = self.find_reason_to_keep(&volume).await {
+                kept.push(report_kept(name, reason, until));
                 continue;
             }
 
@@ -148,11 +165,15 @@ impl VolumeGuard {
             .await
             .unwrap_or_default();
 
-            let name = volume["Name"].as_str().unwrap_or_default();
+            // A claim may have arrived during the measurement.
+            if let Some((reason, until)) = self.find_reason_to_keep(&volume).await {
+                kept.push(report_kept(name, reason, until));
+                continue;
+            }
+
+            // The engine refuses to remove a volume that is in use.
             let removal = engine.remove_volume(name).in_version(target.version);
-            // A claim may have arrived during the measurement. The engine refuses to remove a
-            // volume that is in use.
-            if !self.protects(&volume) && removal.response().await?.status.is_success() {
+            if removal.response().await?.status.is_success() {
                 deleted.push(volume["Name"].clone());
                 reclaimed = reclaimed.saturating_add(bytes);
             }
@@ -160,7 +181,7 @@ impl VolumeGuard {
 
         Ok(reply::json(
             StatusCode::OK,
-            &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed}),
+            &json!({"VolumesDeleted": deleted, "SpaceReclaimed": reclaimed, "Kept": kept}),
         ))
     }
 
@@ -168,6 +189,29 @@ impl VolumeGuard {
         let mut protected_rx = self.protected_rx.clone();
         drop(timeout(STARTUP_WAIT, protected_rx.wait_for(Option::is_some)).await);
         self.protected_rx.borrow().clone()
+    }
+
+    /// Also returns the end of the reason, if it is known.
+    async fn find_reason_to_keep(
+        &self,
+        volume: &Value,
+    ) -> Option<(&'static str, Option<Timestamp>)> {
+        if self.protects(volume) {
+            return Some(("the swarm needs it", None));
+        }
+        if volume["Labels"][LABEL_KEPT] == "true" {
+            return Some(("a task has left files in it, and the agent removes it later", None));
+        }
+
+        let retention = self.retention.as_ref()?.find(volume["Name"].as_str()?).await?;
+        if is_known_empty(volume).await {
+            return None;
+        }
+
+        match retention {
+            Retention::InUse => Some(("a service uses it", None)),
+            Retention::Until(until) => Some(("it has the data of a former service", Some(until))),
+        }
     }
 
     /// A staging volume has the protection of the volume that its data is for, and so have the
@@ -179,11 +223,19 @@ impl VolumeGuard {
         let mut names = [name, origin, destination].into_iter().flatten();
 
         match self.protected_rx.borrow().as_ref() {
-            Some(protected) => names.any(|name| protected.contains(name)),
+            Some(claims) => names.any(|name| claims.protects(name)),
             // The node does not know its claims, so the swarm may need any volume.
             None => true,
         }
     }
+}
+
+/// A volume that the agent cannot read may have files.
+async fn is_known_empty(volume: &Value) -> bool {
+    let mountpoint = PathBuf::from(volume["Mountpoint"].as_str().unwrap_or_default());
+    let directory = run_blocking(move || VolumeDirectory::read(&mountpoint)).await;
+
+    matches!(directory, Ok(Some(directory)) if directory.is_empty)
 }
 
 /// Translates a prune for an engine before [`ALL_FILTER_API`]. That engine would also remove the
@@ -205,16 +257,13 @@ fn selects_all(filters: &Filters) -> bool {
 /// Whether the engine's prune removes this unused volume.
 fn is_selected(volume: &Value, filters: &Filters, api: ApiVersion) -> bool {
     let labels = &volume["Labels"];
-    let excluded = filters.words("label!");
     let includes_named = api < ALL_FILTER_API || selects_all(filters);
 
     let is_plain_local =
         volume["Driver"] == "local" && volume["Options"].as_object().is_none_or(Map::is_empty);
     let is_anonymous = has_all(labels, &[LABEL_ANONYMOUS]);
-    let has_required_labels = has_all(labels, &filters.words("label"));
-    let is_excluded = !excluded.is_empty() && has_all(labels, &excluded);
 
-    is_plain_local && (includes_named || is_anonymous) && has_required_labels && !is_excluded
+    is_plain_local && (includes_named || is_anonymous) && filters.selects_labels(labels)
 }
 
 #[cfg(test)]
@@ -224,10 +273,8 @@ mod tests {
 
     #[test]
     fn a_prune_selects_as_the_engine_does_and_keeps_protected_volumes() {
-        let guard = VolumeGuard::new(
-            watch::channel(Some(BTreeSet::from(["data".to_owned()]))).1,
-            String::new(),
-        );
+        let claims = VolumeClaims { protected: ["data".to_owned()].into(), ..Default::default() };
+        let guard = VolumeGuard::new(watch::channel(Some(claims)).1, None, String::new());
         let volumes = [
             json!({"Name": "data", "Driver": "local"}),
             json!({"Name": "data.replaced.7", "Driver": "local"}),

@@ -107,7 +107,7 @@ async fn has_recorded_volume(
         }
 
         let is_claimed =
-            data.protected_volumes().borrow().as_ref().is_some_and(|names| names.contains(name));
+            data.protected_volumes().borrow().as_ref().is_some_and(|claims| claims.protects(name));
         if is_claimed {
             return Ok(true);
         }

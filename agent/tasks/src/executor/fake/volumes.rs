@@ -108,7 +108,13 @@ impl<H: Hooks> FakeEngine<H> {
     /// Removes the volumes that `system prune --volumes` on the agent's socket removes, and returns
     /// their names.
     pub fn prune_volumes(&self) -> Vec<String> {
-        let Some(mut kept) = self.protected_tx.borrow().clone() else { return Vec::new() };
+        let Some(claims) = self.protected_tx.borrow().clone() else { return Vec::new() };
+
+        // No test lasts as long as the retention of a removed service's data.
+        let mut kept = claims.protected;
+        let retained = claims.recorded.into_iter().chain(claims.mounted);
+        kept.extend(retained.filter(|name| !claims.superseded.contains(name)));
+
         let mut state = self.state();
         for (task, mounts) in &state.volumes.mounts {
             if matches!(state.containers.get(task), Some(Phase::Created | Phase::Running(_))) {

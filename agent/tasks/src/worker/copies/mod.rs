@@ -41,6 +41,8 @@ pub(super) struct NodeClaims {
     pub(super) copies: Arc<[ClaimedCopy]>,
     /// The data of the tasks that have not ended.
     pub(super) mounted: BTreeSet<String>,
+    /// The volumes of all tasks in the assignment.
+    pub(super) assigned_volumes: Vec<String>,
 }
 
 /// A handle to the monitor. Cheap to clone.
@@ -70,7 +72,7 @@ impl NodeCopies {
     }
 
     pub(super) fn publish(&self, claims: NodeClaims) {
-        self.executor.local_data().protect_volumes(&claims.copies);
+        self.executor.local_data().protect_volumes(&claims.copies, &claims.assigned_volumes);
 
         self.claims_tx.send_if_modified(|held| {
             let has_changed = *held != claims;

@@ -4,6 +4,7 @@ use super::{Reconciler, TaskEntry};
 use crate::executor::ContainerId;
 use crate::worker::{
     copies::{NodeClaims, mounted_data},
+    mounted_volumes::list_mounted_volumes,
     sidecars::{GroupRole, PrimaryState, SidecarStates},
     start_gate::{StartGate, slot_name},
     step::TaskGoal,
@@ -187,6 +188,8 @@ impl Reconciler {
             claims.mounted.extend(unended.flat_map(|entry| &entry.record.written_data).cloned());
         }
 
+        claims.assigned_volumes =
+            list_mounted_volumes(&self.view, self.context.node_id, &self.context.node.borrow());
         self.context.copies.publish(claims);
     }
 
