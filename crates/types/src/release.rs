@@ -30,6 +30,9 @@ impl Release {
     /// The first release with the settings of the proxy's entry points and middlewares.
     pub const ENTRY_POINTS: Self = Self::V0_2;
 
+    /// The first release in which a slot waits for its data without a label.
+    pub const DEFAULT_WAITS: Self = Self::new(0, 4);
+
     /// The oldest release whose managers may join, and whose agents get a session. The files of all
     /// releases stay readable.
     pub const OLDEST_PEER: Self = Self::V0_3;
