@@ -179,6 +179,14 @@ under_traffic() {
 	same "no container restarts" "$(list_containers)" "$containers"
 }
 
+check_upgrade_plan() {
+	programs=$new_programs
+	listed=$(host upgrade --dry-run | sed -n 's/.* --label-add swarm.volume.sticky=false //p')
+	same "the plan lists the blog, which stops failing over" "$(echo "$listed" | grep -cx blog_app)" 1
+	same "the plan omits the sticky database" "$(echo "$listed" | grep -cx db)" 0
+	programs=$old_programs
+}
+
 upgrade_hosts() {
 	programs=$new_programs
 	host upgrade
@@ -302,6 +310,7 @@ deploy_first_project
 save_backups
 check_application
 
+check_upgrade_plan
 under_traffic upgrade_hosts
 under_traffic mix_releases
 under_traffic deploy_unchanged_stacks

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::{ContainerPlan, Handover, PayloadPlan, Plan, ServicePlan, VolumePlan};
 use swarm_console::error::CliResult;
 use swarm_console::output::{escape_control, print};
+use swarm_hosts::maintenance::describe_lost_failovers;
 use swarm_template::align_tabs;
 use swarm_types::{NetworkCreate, Node, NodeId};
 
@@ -20,6 +21,7 @@ pub(super) fn print_plan(plan: &Plan, node_actions: &BTreeMap<NodeId, String>) -
     );
 
     let sections = [
+        list_lost_failovers(plan),
         table(
             ["NODE", "AVAILABILITY", "LABELS", "ACTION"],
             plan.nodes.iter().map(|node| node_row(node, node_actions.get(&node.id))),
@@ -52,6 +54,19 @@ pub(super) fn refuse_blockers(plan: &Plan) -> CliResult {
         1 => Err("resolve the blocker, and run the command again".into()),
         count => Err(format!("resolve the {count} blockers, and run the command again").into()),
     }
+}
+
+fn list_lost_failovers(plan: &Plan) -> String {
+    let pending = plan.services().filter(|service| !plan.moved.contains(&service.docker_id));
+    let specs = Vec::from_iter(pending.map(|service| &service.spec));
+
+    let lines = describe_lost_failovers(&specs, plan.nodes.len());
+    if lines.is_empty() {
+        return String::new();
+    }
+
+    let text: String = lines.iter().map(|line| one_line(line) + "\n").collect();
+    format!("{text}Set the label after the adoption.\n\n")
 }
 
 fn node_row(node: &Node, action: Option<&String>) -> [String; 4] {

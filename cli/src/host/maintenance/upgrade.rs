@@ -11,15 +11,17 @@ use super::programs::{Programs, UnitState};
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::CliResult;
-use crate::output::{print_line, warn};
+use crate::output::{escape_control, print_line, warn};
 use crate::wait::{require, wait_for};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use swarm_hosts::maintenance::{
-    HostVersion, Member, check_restart, check_restarts, plan_upgrade, select_members, sort_members,
+    HostVersion, Member, check_restart, check_restarts, describe_lost_failovers, introduces_waits,
+    plan_upgrade, select_members, sort_members,
 };
 use swarm_hosts::{Host, Package, StagedPackage, for_each_host, observe_system};
+use swarm_types::{Service, Swarm};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpgradeArgs {
@@ -76,6 +78,10 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
     // An interrupted upgrade comes first, because its manager may restart at any moment.
     selected.sort_by_key(|member| !upgrades[&member.id].package.is_installed);
 
+    if introduces_waits(versions.iter().map(|host| host.version.as_str()), version) {
+        print_lost_failovers(members.len(), cli).await?;
+    }
+
     print_line("Plan:")?;
     for member in &selected {
         print_line(&format!("  {}: {}", member.name, describe(&upgrades[&member.id])))?;
@@ -97,6 +103,21 @@ pub(super) async fn run(args: &UpgradeArgs, cli: &Cli) -> CliResult {
             .map_err(|error| explain_stop(member, &error))?;
     }
     Ok(())
+}
+
+async fn print_lost_failovers(node_count: usize, cli: &Cli) -> CliResult {
+    // With this default, each service without a label waits already.
+    let swarm: Swarm = cli.api.get("/swarm").await?;
+    if swarm.spec.sticky_volumes == Some(true) {
+        return Ok(());
+    }
+
+    let services: Vec<Service> = cli.api.get("/services").await?;
+    let specs = Vec::from_iter(services.iter().map(|service| &service.spec));
+    // A deployer chooses the sources of its mounts, and must not add a line.
+    describe_lost_failovers(&specs, node_count)
+        .iter()
+        .try_for_each(|line| print_line(&escape_control(&line.replace('\n', " "))))
 }
 
 async fn check_host(member: &Member, host: Host, package: &Package) -> CliResult<Upgrade> {

@@ -79,6 +79,9 @@ fn the_plan_changes_nothing(cluster: &Cluster) -> Result<()> {
     for name in objects.split(' ').chain(SERVICES.map(|(name, _)| name)) {
         ensure!(plan.split_whitespace().any(|word| word == name), "the plan lacks {name}:\n{plan}");
     }
+    let command = "--label-add swarm.volume.sticky=false ledger_db";
+    ensure!(plan.contains(command), "the plan does not say what frees the database:\n{plan}");
+
     let after = observe()?;
     ensure!(before == after, "the hosts changed from {before:?} to {after:?}");
     expect_only_dockers_swarm(cluster)
