@@ -111,8 +111,7 @@ check_upgrade() {
 }
 
 check_reboot() {
-	refused 'db.1 starts on another node without that data' reboot --all
-	swarm service update --detach --sticky-volumes db
+	refused 'the volume leaves with the host' rm "$(swarm service ps --format '{{.Node}}' db)"
 	paused=$([ "$(swarm service ps --format '{{.Node}}' db)" = h3 ] && echo h2 || echo h3)
 	swarm node update --availability pause "$paused"
 	swarm service create --quiet --no-resolve-image --init --update-monitor 1s --name wiki --label swarm.restart=in-place web

@@ -1,5 +1,5 @@
-//! `node drain` and `node update --wait`: warn of the volumes on a node, and wait until its tasks
-//! run elsewhere.
+//! `node drain` and `node update --wait`: check the data on a node, and wait until its tasks run
+//! elsewhere.
 
 use super::update::{make_drain_last, read_node, write_node};
 use crate::cli::Cli;
@@ -14,6 +14,7 @@ use crate::wait::{outlast_outage, require};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use swarm_client::paths;
+use swarm_hosts::maintenance::NodeData;
 use swarm_types::volumes::{DrainWarning, VolumeUse};
 use swarm_types::{
     Availability, Node, NodeId, NodeState, Service, Task, TaskId, TaskState, claims::is_bind_path,
@@ -27,6 +28,9 @@ pub(crate) struct DrainArgs {
     /// First move the local volumes of the node's tasks to other nodes
     #[arg(long, boolean_flag())]
     move_volumes: Option<bool>,
+    /// Accept that tasks stop and wait for the node, because their data stays on it
+    #[arg(long, boolean_flag())]
+    leave_data: Option<bool>,
     #[command(flatten)]
     quorum: QuorumFlag,
     #[arg(hide = true)]
@@ -38,12 +42,21 @@ pub(crate) struct DrainArgs {
 pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) -> CliResult {
     let name = invocation.one_arg(&args.nodes)?;
     let id = read_node(name, cli).await?.id;
+    let moves_volumes = args.move_volumes.unwrap_or_default();
+    let leaves_data = args.leave_data.unwrap_or_default();
 
-    if args.move_volumes.unwrap_or_default() {
-        if !args.quorum.is_set() {
-            require_spare_members(id, cli).await?;
-        }
-        move_volumes(id, args.quorum, cli)
+    let data = read_node_data(id, cli).await?;
+    let data_refusal = if leaves_data { None } else { data.describe_refusal(moves_volumes) };
+    // No flag for the data would help a drain that the quorum refuses, so that reason comes first.
+    if (moves_volumes || data_refusal.is_some()) && !args.quorum.is_set() {
+        require_spare_members(id, moves_volumes, cli).await?;
+    }
+    if let Some(refusal) = data_refusal {
+        return Err(format!("{refusal}\nNode {name} is unchanged.").into());
+    }
+
+    if moves_volumes {
+        move_awaited_data(id, &data, args, cli)
             .await
             .inspect_err(|_| warn(&format!("The availability of node {name} is unchanged.")))?;
     }
@@ -55,16 +68,59 @@ pub(super) async fn drain(args: &DrainArgs, invocation: &Invocation, cli: &Cli) 
     let slots = read_slots(id, cli).await?;
     write_node(&node, Some(args.quorum), cli).await?;
 
-    wait_until_moved(id, name, &slots, cli).await
+    wait_until_empty(id, name, &[], cli).await?;
+
+    // The replacements of other services may need the tasks that wait, so they are not judged.
+    if leaves_data {
+        let waits = read_node_data(id, cli).await?.describe_waits();
+        if !waits.is_empty() {
+            return print_waits(&waits);
+        }
+    }
+
+    // A Redis fills its empty volume only at its stop, so the data is read again.
+    let replaced = confirm_replacements(name, &slots, cli).await;
+    let waits = read_node_data(id, cli).await?.describe_waits();
+    if waits.is_empty() {
+        replaced
+    } else if leaves_data {
+        print_waits(&waits)
+    } else {
+        Err(format!(
+            "node {name} is empty, but tasks wait for data that it has gained meanwhile:\n{}\n\
+             Run the command again with --move-volumes, or accept the wait with --leave-data.",
+            waits.join("\n")
+        )
+        .into())
+    }
+}
+
+fn print_waits(waits: &[String]) -> CliResult {
+    waits.iter().try_for_each(|wait| print_line(&format!("{wait}, and waits.")))
 }
 
 /// Asks for all services at once, because each move only checks its own tasks.
-async fn require_spare_members(node: NodeId, cli: &Cli) -> CliResult {
-    let path = format!("{}?node={node}&limit=0&moves=1", paths::read_summary("drain"));
-    let text = cli.api.find_permitted_text(&path).await?;
+async fn require_spare_members(node: NodeId, moves_volumes: bool, cli: &Cli) -> CliResult {
+    let refusal = read_preview(node, moves_volumes, cli).await?.quorum_refusal;
+    require(refusal.is_empty(), refusal)
+}
 
-    let preview: DrainPreview = crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
-    require(preview.quorum_refusal.is_empty(), preview.quorum_refusal)
+async fn move_awaited_data(
+    node: NodeId,
+    data: &NodeData,
+    args: &DrainArgs,
+    cli: &Cli,
+) -> CliResult {
+    move_volumes(node, &data.list_staying_data(), args.quorum, cli).await?;
+    if args.leave_data.unwrap_or_default() {
+        return Ok(());
+    }
+
+    // A task may have filled a bind during the moves.
+    match read_node_data(node, cli).await?.describe_refusal(false) {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(()),
+    }
 }
 
 /// Returns the slots that run on the node, and those that an earlier attempt has stopped or moved.
@@ -94,11 +150,7 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
     let mut slots: Slots =
         services.iter().map(|service| (service.spec.name.clone(), slots_of(service))).collect();
 
-    let path = format!("{}?node={node}&limit=0", paths::read_summary("drain"));
-    let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
-    let DrainPreview { moved_slots, .. } =
-        crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())?;
-    for (service, numbers) in moved_slots {
+    for (service, numbers) in read_preview(node, false, cli).await?.moved_slots {
         slots.entry(service).or_default().extend(numbers);
     }
 
@@ -110,7 +162,24 @@ pub(super) async fn read_slots(node: NodeId, cli: &Cli) -> CliResult<Slots> {
 #[serde(rename_all = "PascalCase", default)]
 struct DrainPreview {
     moved_slots: Slots,
+    immovable_data: BTreeSet<String>,
     quorum_refusal: String,
+}
+
+async fn read_preview(node: NodeId, moves_volumes: bool, cli: &Cli) -> CliResult<DrainPreview> {
+    let moves = u8::from(moves_volumes);
+    let path = format!("{}?node={node}&limit=0&moves={moves}", paths::read_summary("drain"));
+
+    let text = outlast_outage(async || cli.api.find_permitted_text(&path).await).await?;
+    crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())
+}
+
+async fn read_node_data(node: NodeId, cli: &Cli) -> CliResult<NodeData> {
+    let uses = outlast_outage(async || read_volume_uses(node, cli).await).await?;
+    let immovable = read_preview(node, false, cli).await?.immovable_data;
+    let status = outlast_outage(async || read_node(node.as_str(), cli).await).await?.status;
+
+    Ok(NodeData { uses, immovable, is_down: status.state == NodeState::Down })
 }
 
 /// Succeeds only when the node is empty and its slots run again.
@@ -121,6 +190,10 @@ pub(super) async fn wait_until_moved(
     cli: &Cli,
 ) -> CliResult {
     wait_until_empty(id, name, &[], cli).await?;
+    confirm_replacements(name, slots, cli).await
+}
+
+async fn confirm_replacements(name: &str, slots: &Slots, cli: &Cli) -> CliResult {
     let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
     result.map_err(|error| {
         CliError::new(format!(
@@ -129,16 +202,21 @@ pub(super) async fn wait_until_moved(
     })
 }
 
-/// Skips the binds. The moves and the preview of the drain name them.
-pub(crate) async fn move_volumes(node: NodeId, quorum: QuorumFlag, cli: &Cli) -> CliResult {
-    let mut moved = BTreeSet::new();
+/// Skips the binds and the `staying` volumes. The moves and the preview of the drain name them.
+pub(crate) async fn move_volumes(
+    node: NodeId,
+    staying: &BTreeSet<&str>,
+    quorum: QuorumFlag,
+    cli: &Cli,
+) -> CliResult {
+    let mut skipped = BTreeSet::from_iter(staying.iter().map(|name| (*name).to_owned()));
     while let Some(next) = read_volume_uses(node, cli)
         .await?
         .into_iter()
-        .find(|used| !is_bind_path(&used.volume) && !moved.contains(&used.volume))
+        .find(|used| !is_bind_path(&used.volume) && !skipped.contains(&used.volume))
     {
         let started = start_move(&next.volume, node.as_str(), "", quorum, cli).await?;
-        moved.extend(started.status.volumes.iter().cloned());
+        skipped.extend(started.status.volumes.iter().cloned());
         follow_move(started, cli).await?;
     }
     Ok(())

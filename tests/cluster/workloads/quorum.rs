@@ -43,7 +43,7 @@ fn drain_both(cluster: &Cluster, second: &str, third: &str) -> Result<()> {
     stack.swarm(&format!("node update --availability drain {second}"))?.ok()?;
     cluster.wait_running("quorum_db", 2, TIMEOUT)?;
 
-    expect_exit(&stack.swarm(&format!("node drain {third}"))?, 1, &reason)?;
+    expect_exit(&stack.swarm(&format!("node drain --leave-data {third}"))?, 1, &reason)?;
     expect_exit(&stack.swarm(&format!("node inspect --pretty {third}"))?, 0, &["Active"])?;
     expect_exit(&stack.swarm("service update --force quorum_db")?, 1, &reason)?;
     expect_exit(&stack.deploy(&stack_file(2000), "")?, 1, &reason)?;

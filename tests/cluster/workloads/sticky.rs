@@ -31,10 +31,6 @@ pub(super) fn services_wait_for_their_volume_or_move_with_it(cluster: &Cluster) 
 
 fn drain_twice(cluster: &Cluster, node: &str) -> Result<()> {
     let stack = TestStack::new(cluster, "sticky")?;
-    stack.write("stack.yml", &stack_file(""))?;
-    let plan = stack.swarm("stack plan --resolve-image never -c stack.yml sticky")?;
-    ensure!(plan.stderr.contains("without the data in sticky_data"), "should have warned: {plan}");
-
     cluster.swarm(3, &["volume", "create", "sticky_data"])?.ok()?;
     let deployed = stack.deploy(&stack_file("swarm.volume.sticky: 'true'"), "")?;
     ensure!(
@@ -50,12 +46,14 @@ fn drain_twice(cluster: &Cluster, node: &str) -> Result<()> {
     db.exec(cluster, &["sh", "-c", "echo rows > /data/table"])?;
     let backup = wait_for_container(cluster, "sticky_backup")?;
 
+    let wait = format!("sticky_db.1 cannot run without volume sticky_data on node {node}");
+    let refused = stack.swarm(&format!("node drain {node}"))?;
+    expect_exit(&refused, 1, &[&wait, "--move-volumes", "--leave-data"])?;
+    expect_exit(&stack.swarm(&format!("node inspect --pretty {node}"))?, 0, &["Active"])?;
+
     let warning = format!("volume sticky_data stays on {node}: sticky_backup.1 stops");
-    expect_exit(
-        &stack.swarm(&format!("node drain {node}"))?,
-        1,
-        &[&warning, "sticky_db.1 does not run"],
-    )?;
+    let drained = stack.swarm(&format!("node drain --leave-data {node}"))?;
+    expect_exit(&drained, 0, &[&warning, "is drained.", &wait])?;
     stack
         .docker("service update --detach --no-resolve-image --label-add other=1 sticky_db")?
         .ok()?;

@@ -136,6 +136,9 @@ impl DrainEffects {
             DrainWarningKind::Bind if is_moved => {
                 "keep it here with `swarm service update --sticky-volumes`, or use --leave-data"
             }
+            DrainWarningKind::Bind if policy.is_removal => {
+                "the files leave with the host, so copy them, and use --leave-data"
+            }
             DrainWarningKind::AnonymousVolume => "save the files, and use --leave-data",
             DrainWarningKind::Volume
             | DrainWarningKind::Bind
@@ -217,6 +220,12 @@ mod tests {
             ),
             (None, Some(Volume), removal, Some("--leave-data")),
             (Some(Waits), Some(Bind), reboot, None),
+            (
+                Some(Waits),
+                Some(Bind),
+                DrainPolicy { allow_downtime: true, ..removal },
+                Some("--leave-data"),
+            ),
             (None, Some(Containers), removal, None),
         ] {
             let row = outcome.map(|outcome| TaskMove {

@@ -8,13 +8,14 @@ use crate::query::Filters;
 use crate::quorum::QuorumFlag;
 use crate::wait::{outlast_outage, require, wait_for, within};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use swarm_client::paths;
 use swarm_hosts::Host;
 use swarm_hosts::maintenance::{DrainEffects, DrainPolicy, Member, TaskMove};
 use swarm_types::{
     Availability, NodeState, RestartCondition, Service, Task, TaskId, TaskState,
-    volumes::DrainWarning,
+    volumes::{DrainWarning, DrainWarningKind},
 };
 
 #[derive(Deserialize)]
@@ -25,6 +26,8 @@ struct PreviewPage {
     warnings: Vec<DrainWarning>,
     #[serde(default)]
     staying_tasks: Vec<TaskId>,
+    #[serde(default)]
+    immovable_data: BTreeSet<String>,
 }
 
 /// A running task of a service that is not a job.
@@ -39,7 +42,13 @@ pub(super) async fn check_drain(
     policy: DrainPolicy,
     cli: &Cli,
 ) -> CliResult<Vec<String>> {
-    let PreviewPage { rows, warnings, .. } = read_preview(member, policy, cli).await?;
+    let PreviewPage { rows, mut warnings, immovable_data, .. } =
+        read_preview(member, policy, cli).await?;
+
+    // The volume of a plugin needs the same flags as a bind, because no move copies either.
+    for warning in warnings.iter_mut().filter(|warning| immovable_data.contains(&warning.name)) {
+        warning.kind = DrainWarningKind::Bind;
+    }
 
     let policy = DrainPolicy { is_down: member.state == NodeState::Down, ..policy };
     let effects = DrainEffects::of(&rows, &warnings, policy);
@@ -58,7 +67,9 @@ pub(super) async fn prepare_drain(
 
     if policy.move_volumes {
         check_drain(member, policy, cli).await?;
-        move_volumes(member.id, QuorumFlag::new(policy.ignore_quorum), cli).await?;
+        let immovable = read_preview(member, policy, cli).await?.immovable_data;
+        let staying = immovable.iter().map(String::as_str).collect();
+        move_volumes(member.id, &staying, QuorumFlag::new(policy.ignore_quorum), cli).await?;
     }
 
     check_drain(member, DrainPolicy { move_volumes: false, ..policy }, cli).await?;

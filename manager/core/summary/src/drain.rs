@@ -17,7 +17,7 @@ use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     NodeId, ServiceSpec, TaskId,
     access::Right,
-    claims::{DataClaim, Storage},
+    claims::{CopyCondition, DataClaim, Storage, is_bind_path, is_host_path},
     limits::truncate_status_text,
     volumes::{DrainWarning, DrainWarningKind, VolumeUse, resolve_name, sticky_label},
 };
@@ -30,6 +30,8 @@ pub struct DrainPreview {
     page: Page<DrainMove>,
     /// Covers the tasks of all pages.
     warnings: Vec<DrainWarning>,
+    /// The binds and the volumes of plugins that slots have on the node. No move copies them.
+    immovable_data: BTreeSet<String>,
     /// The slots that the current drain or the move of a volume has taken from the node, by the
     /// name of their service.
     moved_slots: BTreeMap<String, BTreeSet<u64>>,
@@ -127,6 +129,7 @@ pub fn preview(view: &View, parameters: &Parameters) -> Result<DrainPreview, Sum
     Ok(DrainPreview {
         page,
         warnings,
+        immovable_data: find_immovable_data(state, node.id()),
         moved_slots: find_moved_slots(state, node),
         staying_tasks,
         quorum_refusal: forecast.describe_refusal().unwrap_or_default(),
@@ -148,6 +151,34 @@ fn read_planned_drain(
         nodes,
         is_reboot: parameters.flag("reboot"),
         moves_volumes: parameters.flag("moves"),
+    })
+}
+
+fn find_immovable_data(state: &State, node: NodeId) -> BTreeSet<String> {
+    let mut immovable = BTreeSet::new();
+    for used in volume_uses(state, state.services().map(|service| &**service), Some(node)) {
+        let copy = state.volumes().named(&used.volume).and_then(|volume| volume.copies.get(&node));
+        let is_empty = copy.is_some_and(|copy| copy.condition == CopyCondition::Empty);
+        if is_empty || is_host_path(&used.volume) {
+            continue;
+        }
+
+        if is_bind_path(&used.volume) || is_of_plugin(state, &used) {
+            immovable.insert(used.volume);
+        }
+    }
+    immovable
+}
+
+fn is_of_plugin(state: &State, used: &VolumeUse) -> bool {
+    let Some(owner) = state.service_named(&used.service) else { return false };
+
+    state.sidecars_of(&owner.current.spec).chain([owner]).any(|service| {
+        let spec = &service.current.spec;
+        DataClaim::of_spec(spec).any(|claim| {
+            let name = resolve_name(claim.source(), Some(service.id), &spec.name, used.slot);
+            claim.storage == Storage::Plugin && name.as_ref() == Some(&used.volume)
+        })
     })
 }
 
