@@ -73,8 +73,26 @@ impl DeploymentWait<'_> {
             if self.deployment.outcome.is_final() {
                 return self.report_verdict();
             }
+            self.require_reachable_data()?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Fails if a service waits for a move of its data, which only the operator can start.
+    fn require_reachable_data(&self) -> CliResult {
+        let mut services = self.deployment.services.iter();
+        let Some(service) = services.find(|service| service.is_apart_from_data) else {
+            return Ok(());
+        };
+
+        Err(format!(
+            "service {} cannot start: {}\nThe deployment continues if the data moves before its \
+             timeout. {}",
+            service.name,
+            service.message,
+            history_hint(self.stack)
+        )
+        .into())
     }
 
     /// Repeats the request during an outage.

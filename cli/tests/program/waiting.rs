@@ -170,6 +170,39 @@ fn a_repeated_drain_fails_while_a_moved_slot_is_down() {
 }
 
 #[test]
+fn a_drain_needs_a_flag_for_a_slot_that_waits_for_its_data() {
+    let uses =
+        json!([{"Volume": "/srv", "Service": "web", "Slot": 1, "Node": "h1", "Sticky": true}]);
+    let extra = [("/volume-uses", uses), ("/drain", json!({"ImmovableData": ["/srv"]}))];
+
+    for (flags, code) in [("", 1), ("--move-volumes", 1), ("--move-volumes --leave-data", 0)] {
+        let daemon =
+            daemon_with(&extra, "ready", "drain", |_| vec![task(1, "shutdown", "shutdown")]);
+
+        let run = daemon.run(&format!("node drain {flags} h1"));
+
+        let is_refused = run.err.contains("--leave-data") && run.err.contains("h1 is unchanged");
+        assert_eq!((run.code, is_refused), (code, code == 1), "{run:?}");
+        assert_eq!(run.out.contains("Node h1 is drained."), code == 0, "{run:?}");
+    }
+}
+
+#[test]
+fn an_update_fails_if_its_constraint_excludes_the_data() {
+    let mut pending = task(11, "pending", "ready");
+    pending["Status"]["Err"] = "volume rows is on node h1".into();
+    let obstacles = json!({"TaskApartFromData": pending["ID"]});
+    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| {
+        vec![pending.clone()]
+    });
+
+    let run = daemon.run("service update --constraint-add node.hostname==h2 web");
+
+    let error = "service web did not converge: volume rows is on node h1\n";
+    assert_eq!((run.err.as_str(), run.code), (error, 1));
+}
+
+#[test]
 fn each_command_fails_beside_a_stopped_dependency() {
     let obstacles =
         json!({"Dependencies": [{"Message": "web depends on db", "IsStarting": false}]});

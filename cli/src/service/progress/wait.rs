@@ -22,7 +22,7 @@ use crate::wait::outlast_outage;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{
-    Node, NodeState, Service, Task, TaskId, UpdateState,
+    Node, NodeState, Service, Task, TaskId, TaskState, UpdateState,
     deploy::{CanaryStatus, ServiceObstacles},
     members::{MemberSettings, PRIMARY_LABEL, PrimaryProbe},
     sidecar::is_sidecar,
@@ -447,6 +447,9 @@ impl<'a> ServiceWait<'a> {
         if let Some(failure) = self.report_unhealthy_task(obstacles.as_ref(), &tasks) {
             return Ok(failure);
         }
+        if let Some(failure) = self.report_task_apart_from_data(service, &tasks).await? {
+            return Ok(failure);
+        }
         let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
             return Ok(self.report_dead_slot(obstacles, false).await?.unwrap_or(outcome));
         };
@@ -474,6 +477,31 @@ impl<'a> ServiceWait<'a> {
             "service {} did not converge: a task stays unhealthy, and keeps running",
             self.name
         ))))
+    }
+
+    /// The change stays, so that the operator can move the data to a node that it allows.
+    async fn report_task_apart_from_data(
+        &self,
+        service: &Service,
+        tasks: &[Task],
+    ) -> CliResult<Option<PollOutcome>> {
+        let lacks_node =
+            |task: &Task| task.status.state == TaskState::Pending && !task.status.err.is_empty();
+        if !tasks.iter().any(lacks_node) {
+            return Ok(None);
+        }
+
+        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?.unwrap_or_default();
+        let mut pending = tasks.iter().filter(|task| lacks_node(task));
+        let Some(task) = pending.find(|task| Some(task.id) == obstacles.task_apart_from_data)
+        else {
+            return Ok(None);
+        };
+
+        Ok(Some(PollOutcome::Failed(CliError::new(format!(
+            "service {} did not converge: {}",
+            service.spec.name, task.status.err
+        )))))
     }
 
     async fn report_dead_slot(

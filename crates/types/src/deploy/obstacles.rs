@@ -22,6 +22,9 @@ pub struct ServiceObstacles {
     /// The kept tasks whose health check has failed for a minute since the service last changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unhealthy_tasks: Vec<TaskId>,
+    /// A pending task whose constraints exclude the node of its data. Its error has the advice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_apart_from_data: Option<TaskId>,
 }
 
 /// A slot that gets no further task until its service changes.

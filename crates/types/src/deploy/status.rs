@@ -62,6 +62,9 @@ pub struct ServiceProgress {
     pub message: String,
     /// The task whose log explains the failure.
     pub failed_task: Option<TaskId>,
+    /// Whether the constraints exclude the node of a task's data, so that it waits for a move.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub is_apart_from_data: bool,
 }
 
 text_enum! {

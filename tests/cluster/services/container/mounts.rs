@@ -37,7 +37,8 @@ pub(crate) fn mounts(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Volumes are local: a later task sees the data only on the same host.
+/// Volumes are local: a later task sees the data only on the same host. It leaves that host only
+/// with a label.
 pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
     create(
         cluster,
@@ -53,7 +54,7 @@ pub(crate) fn volumes_keep_data(cluster: &Cluster) -> Result<()> {
     update(
         cluster,
         "keeper",
-        "--constraint-rm node.hostname==h2 --constraint-add node.hostname==h3",
+        "--label-add swarm.volume.sticky=false --constraint-rm node.hostname==h2 --constraint-add node.hostname==h3",
     )?;
     let elsewhere = wait_for_replacement(cluster, "keeper", &second)?;
     ensure!(elsewhere.host == 3 && elsewhere.exec(cluster, &["ls", "/data"])?.is_empty());

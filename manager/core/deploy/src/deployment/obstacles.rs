@@ -16,8 +16,9 @@ use swarm_planner::{
 };
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
-    Availability, NodeState, PayloadVersionId, TaskId, TaskState, Timestamp,
+    Availability, CauseKind, NodeState, PayloadVersionId, TaskId, TaskState, Timestamp,
     access::stack_of,
+    causes::Filter,
     deploy::{
         DeadSlot, Dependency, DependencyCondition, Outcome, ServiceObstacles, ServicePhase,
         UnmetDependency,
@@ -53,7 +54,23 @@ pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> Service
         may_exit: Some(!CleanExit::of_service(state, service).is_fault()),
         held_stop: find_held_stop(state, service),
         unhealthy_tasks: find_unhealthy_tasks(state, service, now),
+        task_apart_from_data: find_task_apart_from_data(state, service).map(|task| task.id),
     }
+}
+
+/// Finds a task that only the operator can start: its constraints exclude the node of its data.
+pub(super) fn find_task_apart_from_data<'a>(
+    state: &'a State,
+    service: &Service,
+) -> Option<&'a Task> {
+    let cause = CauseKind::Volume { filter: Some(Filter::Constraint) };
+
+    state.tasks_of_service(service.id).map(|task| &**task).find(|task| {
+        task.spec == service.current.template
+            && is_desired(task)
+            && is_unschedulable(task)
+            && task.status.cause_kind() == Some(&cause)
+    })
 }
 
 /// The grace begins again with each change of the service, because that may be the cure.

@@ -3,6 +3,7 @@
 use super::{
     jobs::describe_awaited_run,
     observation::Observation,
+    obstacles::find_task_apart_from_data,
     waiting::{DeploymentView, is_open},
 };
 use crate::history::{count_of, revision_of, visible_stack};
@@ -83,7 +84,18 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                 _ => step.message.clone(),
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure.as_ref()?.id)),
+            is_apart_from_data: false,
         };
+
+        // The step stays open, because a rollback of the constraint would forbid the move.
+        if deployment.outcome == Outcome::Deploying
+            && step.phase == ServicePhase::Updating
+            && let Some(observed) = observed
+            && let Some(task) = find_task_apart_from_data(state, observed.service)
+        {
+            let message = task.status.err.clone();
+            return ServiceProgress { message, is_apart_from_data: true, ..progress };
+        }
 
         match observed {
             Some(observed)

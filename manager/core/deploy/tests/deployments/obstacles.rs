@@ -1,5 +1,8 @@
 use crate::world::World;
-use swarm_types::{Availability, NodeState, TaskState, deploy::ServiceObstacles};
+use swarm_types::{
+    Availability, NodeState, TaskState,
+    deploy::{RollbackScope, ServiceObstacles},
+};
 
 fn no_obstacles() -> ServiceObstacles {
     ServiceObstacles { may_exit: Some(false), ..ServiceObstacles::default() }
@@ -112,4 +115,29 @@ fn a_global_dependency_without_an_available_node_is_not_awaited() {
     world.run_for(10);
 
     assert_eq!(failures(&world), "web depends on db, which has no suitable node.");
+}
+
+#[test]
+fn a_constraint_that_excludes_the_data_is_reported_while_the_deployment_waits() {
+    let mut world = World::deployed("db=1 data");
+
+    world.start("db=1 data nowhere", RollbackScope::Stack);
+    world.run_for(5);
+
+    let deployment = world.deployment();
+    let db = &deployment.services[0];
+    assert!(db.is_apart_from_data && db.message.contains("/srv is on node"), "{deployment:?}");
+    assert!(world.obstacles("db").task_apart_from_data.is_some());
+    assert!(!world.is_finished());
+}
+
+#[test]
+fn a_constraint_without_data_is_no_obstacle() {
+    let mut world = World::deployed("web=1");
+
+    world.start("web=1 nowhere", RollbackScope::Stack);
+    world.run_for(5);
+
+    assert!(!world.deployment().services[0].is_apart_from_data);
+    assert_eq!(world.obstacles("web").task_apart_from_data, None);
 }
