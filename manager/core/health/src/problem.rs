@@ -42,6 +42,9 @@ pub struct Problem {
     pub service: Option<ServiceId>,
     #[serde(skip)]
     pub node: Option<NodeId>,
+    /// The node that has the data of a pending task, and that is down or accepts no tasks.
+    #[serde(skip)]
+    pub(crate) awaited_node: Option<NodeId>,
     /// The doctor's text, if the title adds nothing to it.
     #[serde(skip)]
     pub(crate) message: Option<String>,

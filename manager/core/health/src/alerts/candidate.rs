@@ -7,7 +7,7 @@ use super::{
     to_short_line,
 };
 use crate::{Kind, Problem, Reference};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{Node, State};
 use swarm_types::{
     Availability, NodeId, NodeState, REBOOT_LABEL, Timestamp,
@@ -32,16 +32,22 @@ pub(super) struct Candidate {
     pub(super) levels: LevelHistory,
     pub(super) is_silenced: bool,
     pub(super) stack: Option<String>,
+    /// A task waits for its data on a node that `swarm host reboot` has drained.
+    pub(super) awaits_reboot: bool,
+    /// The problem will not end by itself, so it needs no wait.
+    is_urgent: bool,
     object: Option<Reference>,
     grace: Duration,
     is_slow_start: bool,
 }
 
 impl Candidate {
-    /// The problem counts as new at the monotonic time `listed_at`.
+    /// The problem counts as new at the monotonic time `listed_at`. `dead_hosts` is the result of
+    /// [`find_awaited_dead_hosts`].
     pub(super) fn new(
         state: &State,
         problem: Problem,
+        dead_hosts: &BTreeSet<NodeId>,
         checks: NodeChecks,
         now: Timestamp,
         listed_at: Duration,
@@ -82,6 +88,10 @@ impl Candidate {
             (false, false) => Duration::ZERO,
         };
 
+        // The dead host shares the message of the task that waits for it.
+        let is_urgent = problem.awaited_node.or(node).is_some_and(|id| dead_hosts.contains(&id));
+        let awaits_reboot = awaits_reboot(state, &problem);
+
         let title = to_short_line(&problem.title, TEXT_BYTES_MAX);
         let cause = to_short_line(&problem.cause, TEXT_BYTES_MAX);
         let advice = to_short_line(&problem.advice, TEXT_BYTES_MAX);
@@ -107,6 +117,8 @@ impl Candidate {
             levels: LevelHistory::default(),
             is_silenced,
             stack,
+            awaits_reboot,
+            is_urgent,
             object,
             grace,
             is_slow_start,
@@ -115,6 +127,11 @@ impl Candidate {
 
     /// Returns for how long the problem has been unexpected, if it was listed for `listed_for`.
     pub(super) fn unexpected_for(&self, listed_for: Duration, wait: Duration) -> Option<Duration> {
+        // After two waits no younger change holds the message back.
+        if self.is_urgent {
+            return Some(listed_for + wait * 2);
+        }
+
         let expected_for = if self.is_slow_start { wait * SLOW_START_WAITS } else { self.grace };
         listed_for.checked_sub(expected_for)
     }
@@ -137,12 +154,21 @@ pub(super) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
 }
 
+/// Returns the nodes that went down without a drain, and for whose data a task waits.
+pub(super) fn find_awaited_dead_hosts(state: &State, problems: &[Problem]) -> BTreeSet<NodeId> {
+    let awaited = problems.iter().filter_map(|problem| state.node(problem.awaited_node?));
+    awaited
+        .filter(|node| node.api.status.state == NodeState::Down && !is_drained(node))
+        .map(|node| node.id())
+        .collect()
+}
+
 /// Whether the operator has announced the problem, with `swarm host reboot` or with a drain before
 /// a shutdown.
 pub(super) fn is_maintenance(state: &State, problem: &Problem) -> bool {
-    let is_drained = |node: &Node| node.api.spec.availability == Availability::Drain;
-    let is_rebooting =
-        |node: &Node| is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL);
+    if awaits_reboot(state, problem) {
+        return true;
+    }
 
     match problem.node.and_then(|id| state.node(id)) {
         Some(node) if is_rebooting(node) => true,
@@ -153,6 +179,18 @@ pub(super) fn is_maintenance(state: &State, problem: &Problem) -> bool {
                 && state.managers().all(|node| is_rebooting(node) || is_ready(node))
         }
     }
+}
+
+fn awaits_reboot(state: &State, problem: &Problem) -> bool {
+    problem.awaited_node.and_then(|id| state.node(id)).is_some_and(|node| is_rebooting(node))
+}
+
+fn is_rebooting(node: &Node) -> bool {
+    is_drained(node) && node.api.spec.labels.contains_key(REBOOT_LABEL)
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.api.spec.availability == Availability::Drain
 }
 
 /// Other kinds have no page of their own, so they lead to the list of problems.

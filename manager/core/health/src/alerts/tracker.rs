@@ -6,7 +6,7 @@
 //! another half. So the consequences of one fault share a message.
 
 use super::{
-    candidate::{Candidate, is_ready},
+    candidate::{Candidate, find_awaited_dead_hosts, is_ready},
     flapping::FlapDetector,
     level::{Level, LevelHistory},
 };
@@ -205,6 +205,7 @@ impl AlertTracker {
         let mut earlier = std::mem::take(&mut self.candidates);
         let Some(wait) = state.alerts().shortest_wait() else { return };
 
+        let dead_hosts = find_awaited_dead_hosts(state, &problems);
         if !self.is_follower {
             let pausing = self.flapping.find_pausing(state, &problems, wait, clock.monotonic);
             problems.extend(pausing);
@@ -214,7 +215,8 @@ impl AlertTracker {
         problems.sort_by_key(|problem| !self.log.open.contains_key(&problem.key));
         let mut counts = BTreeMap::<String, usize>::new();
         for problem in problems {
-            let mut candidate = Candidate::new(state, problem, checks, clock.wall, clock.monotonic);
+            let mut candidate =
+                Candidate::new(state, problem, &dead_hosts, checks, clock.wall, clock.monotonic);
             let key = candidate.alert.key.clone();
 
             let count = candidate.stack.clone().map_or(0, |stack| {
@@ -225,7 +227,11 @@ impl AlertTracker {
             }
 
             if let Some(earlier) = earlier.remove(&key) {
-                candidate.listed_since = earlier.listed_since;
+                // The time of a reboot does not count against the start that follows it.
+                let has_rebooted = earlier.awaits_reboot && !candidate.awaits_reboot;
+                if !has_rebooted {
+                    candidate.listed_since = earlier.listed_since;
+                }
                 candidate.alert.since = candidate.alert.since.min(earlier.alert.since);
                 candidate.levels = earlier.levels;
             } else if let Some(open) = self.log.open.get(&key) {
@@ -448,7 +454,14 @@ mod tests {
             };
             open_alert(
                 &mut log,
-                &Candidate::new(&state, problem, checks, Timestamp::default(), Duration::ZERO),
+                &Candidate::new(
+                    &state,
+                    problem,
+                    &[].into(),
+                    checks,
+                    Timestamp::default(),
+                    Duration::ZERO,
+                ),
             )
         };
         assert_eq!(

@@ -9,9 +9,10 @@ use std::time::Duration;
 use swarm_planner::{
     predicates::{ended_by_itself, is_unschedulable, last_end},
     rollbacks::has_just_rotated,
+    volumes::volume_uses,
 };
-use swarm_state::Service;
-use swarm_types::{Severity, Timestamp, UpdateState};
+use swarm_state::{Service, State, Task};
+use swarm_types::{CauseKind, NodeId, Severity, Timestamp, UpdateState, causes::Filter};
 
 /// An automatic rollback stays a problem for this long, so that the author of the update notices
 /// it.
@@ -114,6 +115,7 @@ fn describe_fault(
         },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
+        awaited_node: find_awaited_node(&inputs.view.state, service, task),
         extent: measure_outage(tally, *kind),
         is_slow_start: *kind == FaultKind::Slow,
         suggests_rollback: task.spec == service.current.template
@@ -127,6 +129,21 @@ fn describe_fault(
             &advice,
         )
     }
+}
+
+/// Returns the node of the task's data, if the task waits because that node is not available.
+fn find_awaited_node(state: &State, service: &Service, task: &Task) -> Option<NodeId> {
+    let cause = CauseKind::Volume { filter: Some(Filter::Ready) };
+    if !is_unschedulable(task) || task.status.cause_kind() != Some(&cause) {
+        return None;
+    }
+
+    // The data of a job has the slot 0.
+    let uses = volume_uses(state, std::iter::once(service), None);
+    let used = uses.iter().find(|used| used.slot == task.slot || used.slot == 0)?;
+
+    let mut homes = state.volumes().named(&used.volume)?.homes();
+    homes.find(|(_, copy)| copy.hostname == used.node).map(|(node, _)| node)
 }
 
 /// Counts a step for each quarter of the tasks that is missing, and one if no restart will follow.
@@ -183,7 +200,7 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
     };
 
     // The status of a canary starts again with its rollback, so its task is older.
-    let belongs_to_update = |task: &swarm_state::Task| {
+    let belongs_to_update = |task: &Task| {
         Some(task.created_at) >= update.started_at || Some(task.id) == update.failed_task
     };
     let tasks = inputs

@@ -1,12 +1,13 @@
 //! Tests when a channel receives a problem, and the check `alert`.
 
-use crate::world::{HOUR, World, at};
+use crate::world::{HOUR, World, at, container_of};
 use std::time::Duration;
 use swarm_health::{AlertTracker, ClockReading, Markup, Message, NodeChecks};
-use swarm_state::{AlertSettings, Object};
+use swarm_state::{AlertSettings, CopyState, Object, Volume, VolumeCopy};
 use swarm_types::{
-    AlertChannelId, Availability, NodeState, TaskState,
+    AlertChannelId, Availability, CauseKind, Mount, MountType, NodeState, REBOOT_LABEL, TaskState,
     alerts::{AlertChannel, ChannelKind, ChannelUrl, Silence},
+    causes::Filter,
 };
 
 /// A leader with one channel that waits for 60 seconds. The node `n1` is down from the start.
@@ -68,6 +69,31 @@ impl Leader {
         messages
     }
 
+    /// Adds `shop_db`, whose task waits for its volume on `n1`.
+    fn add_waiting_database(&mut self) {
+        let mount = Mount {
+            kind: MountType::Volume,
+            source: "rows".into(),
+            target: "/data".into(),
+            ..Default::default()
+        };
+        let db = self.world.add_service("shop_db", |spec| container_of(spec).mounts.push(mount));
+
+        let node = self.world.node("n1");
+        let copy = VolumeCopy {
+            slots: [("shop_db".into(), [1].into())].into(),
+            ..VolumeCopy::new(&node, CopyState::InUse, at(0))
+        };
+        let copies = [(node.id(), copy)].into();
+        self.world.put(Object::Volume(Volume { copies, ..Volume::new("rows") }.into()));
+
+        self.world.add_task(&db, TaskState::Pending, |task| {
+            let cause = CauseKind::Volume { filter: Some(Filter::Ready) };
+            task.node_id = None;
+            task.status.set_error(cause, "volume rows is on node n1");
+        });
+    }
+
     fn save_log(&mut self) {
         self.world.put(Object::AlertLog(self.tracker.unsaved_log().unwrap().clone().into()));
     }
@@ -123,6 +149,44 @@ fn a_drained_node_gets_fifteen_minutes_and_a_higher_severity_is_sent_again() {
 
     leader.world.edit_node("n1", |node| node.spec.availability = Availability::Active);
     assert_eq!(leader.run_until(1200), ["1060 Error: n1 is down"]);
+}
+
+#[test]
+fn a_wait_for_a_dead_host_is_sent_at_once_and_together_with_the_host() {
+    let mut leader = Leader::new(|_| {});
+
+    leader.add_waiting_database();
+
+    assert_eq!(leader.run_until(300), ["0 Error: n1 is down (and 1 more)"]);
+}
+
+#[test]
+fn a_wait_for_a_drained_host_gets_the_usual_time() {
+    let mut leader = Leader::new(|_| {});
+    leader.world.edit_node("n1", |node| node.spec.availability = Availability::Drain);
+
+    leader.add_waiting_database();
+
+    assert_eq!(leader.run_until(300), ["60 Error: shop_db runs 0 of 1 task"]);
+}
+
+#[test]
+fn a_wait_for_a_planned_reboot_sends_nothing() {
+    let mut leader = Leader::new(|_| {});
+    leader.world.edit_node("n1", |node| {
+        node.spec.availability = Availability::Drain;
+        node.spec.labels.insert(REBOOT_LABEL.into(), String::new());
+    });
+    leader.add_waiting_database();
+
+    let during_reboot = leader.run_until(600);
+    leader.world.edit_node("n1", |node| {
+        node.status.state = NodeState::Ready;
+        node.spec.availability = Availability::Active;
+    });
+
+    assert!(during_reboot.is_empty(), "{during_reboot:?}");
+    assert_eq!(leader.run_until(900), ["660 Error: shop_db runs 0 of 1 task"]);
 }
 
 #[test]
