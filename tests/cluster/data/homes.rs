@@ -1,4 +1,4 @@
-//! A task returns to its data. If it cannot, the commands and the doctor name what stays behind.
+//! A task returns to its data. If it cannot, it waits, and the commands say why.
 
 use super::{
     constrain, deploy, deploy_database, expect_rows, fill_volume, idle_service, sticky_service,
@@ -81,30 +81,20 @@ pub(super) fn a_new_secret_keeps_the_node(cluster: &Cluster) -> Result<()> {
     expect_rows(cluster, &wait_for_replacement(cluster, "rotated_db", &old)?, 2, "first")
 }
 
-pub(super) fn a_move_brings_a_left_volume(cluster: &Cluster) -> Result<()> {
-    const CAUSE: &str =
-        "left_db.1 starts on another node without the data in left_data, which stays on node h2";
-    const ADVICE: &str = "volume move --from h2 left_data h3";
+pub(super) fn a_new_constraint_waits_for_a_move(cluster: &Cluster) -> Result<()> {
     let (stack, old) =
         deploy_database(cluster, "left", &constrain(idle_service(), "node.hostname==h2"))?;
-    let flags = "--quiet --no-resolve-image --constraint-rm node.hostname==h2 --constraint-add node.hostname==h3";
-    expect_exit(&stack.swarm(&format!("service update {flags} left_db"))?, 0, &[CAUSE, ADVICE])?;
-    let empty = wait_for_replacement(cluster, "left_db", &old)?;
-    expect_rows(cluster, &empty, 3, "")?;
-    empty.exec(cluster, &["sh", "-c", "echo other >/data/table"])?;
-    wait_for_doctor(cluster, |report| report.contains(CAUSE) && report.contains(ADVICE))?;
 
-    stack.swarm(ADVICE)?.ok()?;
-    expect_rows(cluster, &wait_for_replacement(cluster, "left_db", &empty)?, 3, "first")?;
-    let host = cluster.host(3);
-    host.sh(&format!(
-        "grep other '{}'/volumes/left_data.replaced.*/_data/table",
-        host.docker_data().display()
-    ))?
-    .ok()?;
-    wait_for_doctor(cluster, |report| {
-        !report.contains(CAUSE) && report.contains("volume forget --node h3 left_data.replaced.")
-    })
+    let flags = "--quiet --no-resolve-image --constraint-rm node.hostname==h2 --constraint-add node.hostname==h3";
+    expect_exit(
+        &stack.swarm(&format!("service update {flags} left_db"))?,
+        1,
+        &["did not converge", "left_data is on node h2", "swarm volume move left_data"],
+    )?;
+    expect_rows(cluster, &old, 2, "first")?;
+
+    stack.swarm("volume move left_data h3")?.ok()?;
+    expect_rows(cluster, &wait_for_replacement(cluster, "left_db", &old)?, 3, "first")
 }
 
 pub(super) fn a_bind_stays_on_its_host(cluster: &Cluster) -> Result<()> {
@@ -118,21 +108,18 @@ pub(super) fn a_bind_stays_on_its_host(cluster: &Cluster) -> Result<()> {
         "the failed move has replaced the task"
     );
 
-    // A pinned volume would keep the task from host 3.
+    let drain = stack.swarm("node drain --move-volumes h2")?;
+    expect_exit(&drain, 1, &[BIND, "--leave-data", "Node h2 is unchanged."])?;
+
     cluster.host(3).sh(&format!("mkdir -p {BIND}"))?.ok()?;
-    let cause = format!("without the data in {BIND}, which stays on node h2");
-    let advice = format!("volume forget --node h2 {BIND}");
-    expect_exit(
-        &deploy(&stack, &json!({"db": constrain(service, "node.hostname==h3")}))?,
-        0,
-        &[&cause, &advice],
-    )?;
-    expect_rows(cluster, &wait_for_replacement(cluster, "bound_db", &old)?, 3, "")?;
-    wait_for_doctor(cluster, |report| report.contains(&cause))?;
-    stack.swarm(&advice)?.ok()?;
-    wait_for_doctor(cluster, |report| {
-        !report.contains(&cause) && report.contains("without the data in bound_data")
-    })
+    let mut service = constrain(service, "node.hostname==h3");
+    let deployed = deploy(&stack, &json!({"db": service}))?;
+    expect_exit(&deployed, 1, &["service bound_db cannot start", "is on node h2"])?;
+    expect_rows(cluster, &old, 2, "first")?;
+
+    service["deploy"]["labels"] = json!({"swarm.volume.sticky": "false"});
+    deploy(&stack, &json!({"db": service}))?.ok()?;
+    expect_rows(cluster, &wait_for_replacement(cluster, "bound_db", &old)?, 3, "")
 }
 
 pub(super) fn a_drain_names_a_standalone_container(cluster: &Cluster) -> Result<()> {

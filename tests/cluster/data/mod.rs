@@ -35,11 +35,8 @@ const CHECKS: &[Check<Cluster>] = &[
         homes::a_migration_finds_a_filled_volume,
     ),
     ("a new secret keeps a service with its data", homes::a_new_secret_keeps_the_node),
-    (
-        "a new constraint names the left volume, and a move brings it",
-        homes::a_move_brings_a_left_volume,
-    ),
-    ("a missing bind fails a move, and a left bind is forgotten", homes::a_bind_stays_on_its_host),
+    ("a new constraint waits for a move of the volume", homes::a_new_constraint_waits_for_a_move),
+    ("a bind keeps its task until a label frees it", homes::a_bind_stays_on_its_host),
     (
         "a Compose project keeps the volume that its image declares",
         anonymous::the_volume_of_an_image_stays_with_its_slot,
@@ -145,12 +142,7 @@ fn while_drained(
     action: impl FnOnce(&Output) -> Result<()>,
 ) -> Result<()> {
     let result = swarm(cluster, &format!("node drain {flags} h{host}")).and_then(|drain| {
-        // A sticky task waits for the node unless its data moves.
-        expect_exit(
-            &drain,
-            i32::from(flags.is_empty() && drain.stderr.contains("which is drained")),
-            &["is drained."],
-        )?;
+        expect_exit(&drain, 0, &["is drained."])?;
         action(&drain)
     });
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;

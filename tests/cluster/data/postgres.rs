@@ -106,7 +106,9 @@ impl Ledger<'_> {
                 self.stack.swarm(&format!("volume move ledger_data h{other_worker}"))?.ok()?;
                 self.host = other_worker;
             }
-            Operation::Prune => while_drained(cluster, host, "", |_| prune_host(cluster, host))?,
+            Operation::Prune => {
+                while_drained(cluster, host, "--leave-data", |_| prune_host(cluster, host))?
+            }
             Operation::AgentRestart => {
                 cluster.agent(host).kill()?;
                 cluster.agent(host).start_again()?;

@@ -43,7 +43,7 @@ pub(super) fn a_loss_stays_until_it_is_forgotten(cluster: &Cluster) -> Result<()
     const CAUSE: &str = "pruned_data no longer exists on node h2";
     const ADVICE: &str = "volume forget --node h2 pruned_data";
     let (stack, old) = deploy_database(cluster, "pruned", &sticky_service())?;
-    while_drained(cluster, 2, "", |_| {
+    while_drained(cluster, 2, "--leave-data", |_| {
         for kind in ["container", "volume"] {
             cluster.host(2).docker(&[kind, "prune", "--force"])?.ok()?;
         }
