@@ -351,6 +351,7 @@ fn restore_order(
         target: moving.target,
         repository: snapshot.repository.clone(),
         snapshot: snapshot.id.clone(),
+        taken_at: snapshot.taken_at,
         bytes: snapshot.bytes,
         sets_aside: restore.kind == RestoreKind::Replace,
         is_for_tasks: restore.kind != RestoreKind::Beside,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 use swarm_types::{
-    Labels, VolumeOptions,
+    Labels, Timestamp, VolumeOptions,
     access::{MountScope, PauseScope},
     deploy::{NodeSurvey, SurveyRequest},
     framing::Framing,
@@ -104,6 +104,9 @@ pub struct RestoreRequest {
     /// volume with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bound_volume: Option<VolumeOptions>,
+    /// The start of the backup. A refusal compares the present files with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken_at: Option<Timestamp>,
 }
 
 /// One pass of a move over the files of a volume.

@@ -140,6 +140,7 @@ pub(crate) fn restore_request(volume: &str, attempt: u64) -> RestoreRequest {
         origin_scope: MountScope::Any,
         is_for_tasks: false,
         bound_volume: None,
+        taken_at: None,
     }
 }
 

@@ -17,6 +17,7 @@ mod freeze;
 mod freeze_journal;
 mod freezer;
 mod frozen;
+mod present_files;
 mod relay;
 mod restore;
 mod restore_path;

@@ -2,12 +2,14 @@
 
 use super::{
     download::RestoredTree,
+    present_files::refuse_present_files,
     restore_path::PathRestore,
     source::{DataPath, bound_path},
 };
 use crate::{
     error::{Result, refused},
     node::{
+        directories::open_data,
         engine::{Engine, EngineVolume, find_plain, require_stopped_users},
         exchange,
         identity::CopyMarker,
@@ -15,7 +17,7 @@ use crate::{
         receipt::{FormerMarker, Receipt},
         staging::{Staging, TREE_NAME, sync_volume},
     },
-    tree::Fingerprint,
+    tree::{Fingerprint, Inode},
 };
 use serde::{Deserialize, Serialize};
 use swarm_files::{
@@ -143,7 +145,9 @@ fn check_destination(
     let Some(volume) = find_plain(engine, &request.volume)? else { return Ok(None) };
 
     if !request.sets_aside && !volume.is_empty()? {
-        return Err(refused(format!("volume {} is not empty", volume.name)));
+        let files = Inode::of_directory(&open_data(&volume.mountpoint)?)?;
+        let subject = format!("volume {}", volume.name);
+        return Err(refuse_present_files(&subject, files, request.taken_at));
     }
     if request.is_final {
         require_stopped_users(engine, &volume.name)?;

@@ -14,6 +14,7 @@
 
 use super::{
     download::RestoredTree,
+    present_files::refuse_present_files,
     source::{DataPath, is_mount_point},
 };
 use crate::{
@@ -254,7 +255,8 @@ impl<'a> PathRestore<'a> {
             None => false,
         };
         if has_files && !request.sets_aside {
-            Err(refused(format!("{} is not empty", path.display())))
+            let files = parent.pin(&self.name)?;
+            Err(refuse_present_files(&path.display().to_string(), files, request.taken_at))
         } else {
             Ok(has_files)
         }

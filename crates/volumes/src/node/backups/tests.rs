@@ -27,7 +27,7 @@ use std::{
 };
 use swarm_files::beneath::{Directory, LinkPolicy};
 use swarm_protocol::volumes::RestoreRequest;
-use swarm_types::{Labels, TaskId, access::PauseScope};
+use swarm_types::{Labels, TaskId, Timestamp, access::PauseScope};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -367,7 +367,7 @@ fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
         let beside = restore_request(name, 6);
         assert_refused(
             restore(&node.engine, &beside, &mut |_| Err(refused("no bucket"))),
-            "is not empty",
+            "already has files",
         );
         node.set_user(false, true);
         add_container(&node, Running, name);
@@ -387,6 +387,32 @@ fn a_restore_keeps_the_present_files_and_an_abort_brings_them_back() {
                 (read(file), node.names(), node.shell("ls -A")),
                 ("old".into(), vec![NAME.into()], b"dir\nfile\n".into())
             );
+        }
+    }
+}
+
+#[test]
+fn a_refusal_says_whether_the_present_files_are_newer_than_the_backup() {
+    let node = Node::with_files(
+        "mkdir -p dir/sub; touch -d 2020-06-01T00:00Z dir/sub/table
+        touch -d 2020-01-01T00:00Z dir/sub dir .",
+    );
+    let path = |inner: &str| node.data().join(inner).display().to_string();
+
+    for name in [NAME.to_owned(), path("dir"), path("dir/sub/table")] {
+        for (backup_time, age) in
+            [("2020-03-01T00:00:00Z", "newer"), ("2020-09-01T00:00:00Z", "not newer")]
+        {
+            let taken_at = Some(Timestamp::parse(backup_time).unwrap());
+            let request = RestoreRequest { taken_at, ..restore_request(&name, 6) };
+
+            let outcome = restore(&node.engine, &request, &mut |_| Err(refused("no bucket")));
+
+            let expected = format!(
+                "files that are {age} than the backup of {backup_time}; they last changed at \
+                 2020-06-01T00:00:00Z"
+            );
+            assert_refused(outcome, &expected);
         }
     }
 }

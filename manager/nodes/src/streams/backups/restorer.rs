@@ -4,7 +4,7 @@ use crate::streams::volumes::orders::CopyError;
 use futures_util::future::BoxFuture;
 use std::sync::atomic::AtomicU64;
 use swarm_access::proofs::RestoreProof;
-use swarm_types::NodeId;
+use swarm_types::{NodeId, Timestamp};
 
 /// One volume of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +17,7 @@ pub struct RestoreOrder {
     /// A path below the target of the backups.
     pub repository: String,
     pub snapshot: String,
+    pub taken_at: Timestamp,
     /// The size of the files.
     pub bytes: u64,
     /// Whether the node keeps the present files under another name. Otherwise it refuses a volume

@@ -111,6 +111,7 @@ impl ProvenRequest {
             origin_scope: order.proof.origin_scope().clone(),
             is_for_tasks: order.is_for_tasks,
             bound_volume: order.proof.bound_volume().cloned(),
+            taken_at: Some(order.taken_at),
         };
         Self { node: destination.node(), request: Request::Restore(request) }
     }
