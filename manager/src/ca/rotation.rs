@@ -62,7 +62,6 @@ pub(crate) fn plan_completion(
 
 /// Ends a rotation, and replaces the join tokens, which name the root.
 pub(crate) fn install_root(cluster: &mut Cluster, roots: &RootBundle, key: String) {
-    let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
     let info = roots.tls_info();
 
     cluster.api.tls_info = TlsInfo {
@@ -70,10 +69,15 @@ pub(crate) fn install_root(cluster: &mut Cluster, roots: &RootBundle, key: Strin
         cert_issuer_subject: info.cert_issuer_subject,
         cert_issuer_public_key: info.cert_issuer_public_key,
     };
-    cluster.api.join_tokens = Some(JoinTokens { worker: token(), manager: token() });
+    replace_join_tokens(cluster, roots);
     cluster.api.root_rotation_in_progress = false;
     cluster.root_rotation = None;
     cluster.ca_key = key;
+}
+
+pub(crate) fn replace_join_tokens(cluster: &mut Cluster, roots: &RootBundle) {
+    let token = || JoinToken::new(roots.digest(), rand::random()).to_string();
+    cluster.api.join_tokens = Some(JoinTokens { worker: token(), manager: token() });
 }
 
 #[cfg(test)]

@@ -11,7 +11,10 @@ use std::io;
 use swarm_backup_job::{
     BackupProcess, Job, Operation, Report, Repository, STATE_REPOSITORY, program_path,
 };
-use swarm_planner::backups::{forget_missing_snapshots, plan_succession, recorded_states};
+use swarm_planner::{
+    backups::{forget_missing_snapshots, plan_succession, recorded_states},
+    restored_nodes::FormerHosts,
+};
 use swarm_state::State;
 use swarm_store::blocking;
 use swarm_types::{Timestamp, backups::ClusterRestore};
@@ -24,10 +27,11 @@ pub(super) async fn align_with_target(
     state: &mut State,
     request: &ClusterRestore,
     saved_at: Timestamp,
+    hosts: FormerHosts,
 ) -> Result<()> {
     let known = recorded_states(state).map(|snapshot| snapshot.id.clone()).collect();
     let survey = read_target(request, STATE_REPOSITORY, Operation::Survey { known }).await?.survey;
-    apply(state, |state| plan_succession(state, &survey, saved_at))?;
+    apply(state, |state| plan_succession(state, &survey, saved_at, hosts))?;
 
     // A prune spares the data that the newest state names.
     if survey.newest_state_time() <= saved_at {

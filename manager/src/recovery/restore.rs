@@ -1,12 +1,12 @@
 //! Turns a backup into the state of a new Raft group whose only member is this manager.
 //!
-//! The cluster keeps its id, its root CA and its join tokens, so the surviving nodes still trust
-//! it. This host becomes a new node, and the former managers become workers. A new epoch makes the
-//! agents accept a state that is older than their assignments. The stream arrives over a socket, so
-//! its secrets reach the disk only in the encrypted snapshot.
+//! The cluster keeps its id and its root CA, so the surviving nodes still trust it. This host
+//! becomes a new node, and the former managers become workers. A new epoch makes the agents accept
+//! a state that is older than their assignments. The stream arrives over a socket, so its secrets
+//! reach the disk only in the encrypted snapshot.
 //!
-//! The backup lacks the later revocations, so the credentials of users stay suspended until an
-//! admin resumes them.
+//! The backup lacks the later revocations. So the swarm gets new join tokens, and the credentials
+//! of users stay suspended until an admin resumes them.
 
 use crate::{
     ca,
@@ -27,7 +27,10 @@ use std::{
 };
 use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_planner::restored_nodes::{FormerHosts, plan_restored_nodes};
+use swarm_planner::{
+    backups::plan_wait_for_managers,
+    restored_nodes::{FormerHosts, plan_restored_nodes},
+};
 use swarm_protocol::{Call as _, calls};
 use swarm_raft::{Member, RaftNode, StateSnapshot};
 use swarm_raftlog::{Vote, log_id};
@@ -62,10 +65,12 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
 
     apply(&mut state, |state| plan_restored_nodes(state, hosts, crate::now()))?;
     if let Some(request) = &request {
-        align_with_target(&mut state, request, header.created_at).await?;
+        align_with_target(&mut state, request, header.created_at, hosts).await?;
     }
+    apply(&mut state, |state| plan_wait_for_managers(state, hosts))?;
     start_epoch(&mut state, node.id(), request, crate::now())?;
     let roots = trusted_roots(&state)?;
+    revoke_join_tokens(&mut state, &roots)?;
 
     let key = NodeKey::generate().context("could not create this node's key")?;
     let signed =
@@ -88,6 +93,14 @@ pub(crate) async fn prepare(socket: &Path, mut node: Node, certs: &CertStore) ->
 fn trusted_roots(state: &State) -> Result<RootBundle> {
     let cluster = state.cluster().context("the backup contains no cluster")?;
     Ok(RootBundle::from_pem(&cluster.api.tls_info.trust_root)?)
+}
+
+/// The operator may have rotated a token after the backup, because it had leaked.
+fn revoke_join_tokens(state: &mut State, roots: &RootBundle) -> Result<()> {
+    let mut cluster = Cluster::clone(state.cluster().context("the backup contains no cluster")?);
+    ca::rotation::replace_join_tokens(&mut cluster, roots);
+
+    apply(state, |_| vec![Change::update(Object::Cluster(Arc::new(cluster)))])
 }
 
 /// The agent appends the request to a backup from a target. An older manager rejects that, so it

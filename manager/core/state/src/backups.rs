@@ -65,6 +65,10 @@ pub struct TargetOwnership {
     /// The operator has accepted the traces of former owners until this time.
     pub accepted_until: Timestamp,
     pub restored_from: Option<RestoredState>,
+    /// The managers in the backup of a restored swarm, which may still write to the target. Empty
+    /// once this swarm owns it, and after `swarm restore --hosts-gone`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_managers: BTreeSet<NodeId>,
 }
 
 /// The trace of another swarm in the target.

@@ -8,7 +8,8 @@ use swarm_nodes::streams::{
     volumes::orders::CopyError,
 };
 use swarm_planner::backups::{
-    OwnershipDecision, decide_ownership, record_ownership, recorded_states, target_owner,
+    OwnershipDecision, awaited_managers, decide_ownership, record_ownership, recorded_states,
+    target_owner,
 };
 use swarm_state::{Batch, Event, Key, State};
 use swarm_store::{ProposeError, Store};
@@ -58,7 +59,8 @@ impl Controller for TargetWatch {
     const NAME: &str = "owner of the backups";
 
     fn wakes_on(&self, event: &Event) -> bool {
-        matches!(event.key, Key::BackupSettings | Key::Cluster)
+        // The removal or the return of a former manager lets a restored swarm claim the target.
+        matches!(event.key, Key::BackupSettings | Key::Cluster | Key::Node(_))
     }
 
     async fn pass(&mut self, LeaderTerm { store, .. }: &LeaderTerm) -> PassResult {
@@ -91,6 +93,10 @@ impl Controller for TargetWatch {
 /// Returns `None` if the swarm must leave the target alone.
 fn choose_interval(state: &State) -> Option<Duration> {
     let settings = state.backups().settings()?;
+    if !awaited_managers(state, &settings.ownership).is_empty() {
+        return None;
+    }
+
     let is_pending = target_owner(state, settings)? == BackupTargetOwner::Pending;
     let is_recovering = settings.ownership.claim.as_ref().is_some_and(|claim| {
         claim.sequence > 0 && crate::now().since(claim.claimed_at) < RECOVERY_PERIOD

@@ -240,7 +240,9 @@ fn prepare_state(volumes: &SimulatedVolumes, raft_id: u64) -> anyhow::Result<Sta
     let node = first_node(node_id(NEW_HOST), raft_id, &addr(NEW_HOST), Availability::Active, now);
 
     restore::apply(&mut state, |state| plan_restored_nodes(state, FormerHosts::Gone, now))?;
-    restore::apply(&mut state, |state| plan_succession(state, &contents.survey, saved.time))?;
+    restore::apply(&mut state, |state| {
+        plan_succession(state, &contents.survey, saved.time, FormerHosts::Gone)
+    })?;
     restore::start_epoch(&mut state, node.id(), Some(request), now)?;
     restore::apply(&mut state, |_| vec![Change::create(Object::Node(Arc::new(node)))])?;
     Ok(state)

@@ -2,10 +2,10 @@
 
 use crate::{Observations, Problem};
 use std::time::Duration;
-use swarm_planner::backups::target_owner;
+use swarm_planner::backups::{awaited_managers, target_owner};
 use swarm_state::OtherSwarm;
 use swarm_template::human;
-use swarm_types::{Finding, Timestamp, backups::status::BackupTargetOwner};
+use swarm_types::{Finding, NodeId, Timestamp, backups::status::BackupTargetOwner};
 
 const CHECK: &str = "backup-owner";
 /// The leader of a restored swarm has tried to claim the target several times by then.
@@ -21,8 +21,12 @@ pub(super) fn check_owner(&Observations { view, now, .. }: &Observations<'_>) ->
     let url = &settings.target.url;
     let ownership = &settings.ownership;
     let restored_at = state.cluster().and_then(|cluster| cluster.restored_at);
+    let awaited = awaited_managers(state, ownership);
 
     let problem = match target_owner(state, settings) {
+        Some(BackupTargetOwner::OtherSwarm) if !awaited.is_empty() => {
+            Some(describe_wait(url, &awaited, restored_at.unwrap_or(now)))
+        }
         Some(BackupTargetOwner::OtherSwarm) => {
             ownership.lost_to.as_ref().map(|owner| describe_loss(url, owner, now))
         }
@@ -35,6 +39,24 @@ pub(super) fn check_owner(&Observations { view, now, .. }: &Observations<'_>) ->
         None => None,
     };
     Vec::from_iter(problem)
+}
+
+/// Names the nodes by their ids, because the restoring host may have the name of a former one.
+fn describe_wait(url: &str, managers: &[NodeId], since: Timestamp) -> Problem {
+    let ids = Vec::from_iter(managers.iter().map(NodeId::as_str)).join(" ");
+
+    let finding = Finding::error(
+        CHECK,
+        format!(
+            "this restored swarm saves no backups, because its former managers may still use {url}"
+        ),
+        format!(
+            "If they are gone for good, run `swarm node rm --force {ids}`. If this is a trial, \
+             end it with `swarm leave --force`"
+        ),
+    );
+    let title = "The restored swarm saves no backups until its former managers are removed";
+    Problem::of_finding(&finding, None, since, title.to_owned())
 }
 
 fn describe_loss(url: &str, owner: &OtherSwarm, now: Timestamp) -> Problem {

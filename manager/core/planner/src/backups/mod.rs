@@ -58,8 +58,8 @@ pub use deletions::record_deletion_effect;
 pub use expiry::may_shorten_retention;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use ownership::{
-    OwnershipDecision, decide_ownership, next_claim, plan_succession, record_ownership,
-    recorded_states, target_owner,
+    OwnershipDecision, awaited_managers, decide_ownership, next_claim, plan_succession,
+    plan_wait_for_managers, record_ownership, recorded_states, target_owner,
 };
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};

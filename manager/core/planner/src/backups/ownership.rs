@@ -4,20 +4,24 @@
 //! boots later, and the operator forces a new cluster there to look at its files. That epoch is the
 //! newest, but its state is a week old. So it must not get the bucket.
 //!
-//! Invariant: a swarm writes only while it knows the last claim, and the run of each state that was
-//! saved under that claim. Only `swarm restore URL` and `swarm backup enable --take-over` pass
-//! over a history that the swarm does not know.
+//! Invariants:
+//! - A swarm writes only while it knows the last claim, and the run of each state that was saved
+//!   under that claim. Only `swarm restore URL` and `swarm backup enable --take-over` pass over a
+//!   history that the swarm does not know.
+//! - A restored swarm claims nothing while a manager of its backup may run elsewhere, because the
+//!   restore may be a trial beside production.
 
 use super::{
     commands::{BackupError, put_settings},
     runs::{ENDED_RUNS_MAX, cancel_runs},
 };
-use std::time::Duration;
+use crate::restored_nodes::FormerHosts;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{
     BackupSettings, BackupSnapshot, BackupSubject, Change, OtherSwarm, State, TargetOwnership,
 };
 use swarm_types::{
-    Timestamp,
+    NodeId, NodeState, Timestamp,
     backups::{
         epochs::{EpochRecord, RestoredState, SavedState, StopNotice, TargetClaim, TargetSurvey},
         status::BackupTargetOwner,
@@ -62,12 +66,31 @@ pub fn target_owner(state: &State, settings: &BackupSettings) -> Option<BackupTa
         return None;
     }
 
+    if !awaited_managers(state, &settings.ownership).is_empty() {
+        return Some(BackupTargetOwner::OtherSwarm);
+    }
+
     let TargetOwnership { claim, lost_to, .. } = &settings.ownership;
     Some(match (lost_to, claim) {
         (Some(_), _) => BackupTargetOwner::OtherSwarm,
         (None, Some(claim)) if claim.epoch == epoch_of(state) => BackupTargetOwner::ThisSwarm,
         (None, _) => BackupTargetOwner::Pending,
     })
+}
+
+/// Returns the former managers that the operator must remove before a restored swarm uses the
+/// target. The workers do not count, because only a manager writes there.
+#[must_use]
+pub fn awaited_managers(state: &State, ownership: &TargetOwnership) -> Vec<NodeId> {
+    // `swarm backup enable` has taken the target over, or has claimed another one.
+    if ownership.claim.as_ref().is_some_and(|claim| claim.epoch == epoch_of(state)) {
+        return Vec::new();
+    }
+
+    // A host that has a session here is a node of this swarm. One that is down may only be cut off.
+    let may_run_elsewhere =
+        |id: &NodeId| state.node(*id).is_some_and(|node| node.api.status.state != NodeState::Ready);
+    ownership.former_managers.iter().copied().filter(may_run_elsewhere).collect()
 }
 
 /// `state` must be newer than `survey`, so that it has the run of each state that this swarm has
@@ -81,6 +104,13 @@ pub fn decide_ownership(
 ) -> OwnershipDecision {
     let epoch = epoch_of(state);
     let known = ownership.claim.as_ref();
+
+    // A trial leaves no notice, because production would report it as a problem.
+    let is_target_used = survey.owner().is_some() || !survey.states.is_empty();
+    if is_target_used && !awaited_managers(state, ownership).is_empty() {
+        let owner = OtherSwarm { seen_at: survey.newest_state_time(), managers: None };
+        return OwnershipDecision::Stop { owner, notice: None };
+    }
 
     if let Some(last) = survey.owner()
         && let Some(owner) = find_unknown_history(state, known, last, survey)
@@ -226,9 +256,13 @@ pub fn record_ownership(
     let ownership = match decision.clone() {
         // It counts only once a survey has found it in the target.
         OwnershipDecision::Claim(_) => old,
-        OwnershipDecision::Keep { claim, former_owner } => {
-            TargetOwnership { claim: Some(claim), lost_to: None, former_owner, ..old }
-        }
+        OwnershipDecision::Keep { claim, former_owner } => TargetOwnership {
+            claim: Some(claim),
+            lost_to: None,
+            former_owner,
+            former_managers: BTreeSet::new(),
+            ..old
+        },
         OwnershipDecision::Stop { owner, .. } => {
             TargetOwnership { lost_to: Some(owner), former_owner: None, ..old }
         }
@@ -248,7 +282,12 @@ pub fn record_ownership(
 /// Lets a restored swarm succeed the present owner, and no later one. `state` is the backup of
 /// `saved_at`, and still has its epoch.
 #[must_use]
-pub fn plan_succession(state: &State, survey: &TargetSurvey, saved_at: Timestamp) -> Vec<Change> {
+pub fn plan_succession(
+    state: &State,
+    survey: &TargetSurvey,
+    saved_at: Timestamp,
+    hosts: FormerHosts,
+) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
 
     // The lost swarm counts as the first owner of a target that has no claim, or has lost them all.
@@ -256,14 +295,35 @@ pub fn plan_succession(state: &State, survey: &TargetSurvey, saved_at: Timestamp
     let predecessor = survey.owner().cloned().unwrap_or(implied);
     let newest_at = survey.newest_state_time();
 
-    // The restore also passes over a state that a cut-off owner saves until the new claim exists.
-    let states_until = Timestamp::from_nanos(i64::MAX);
+    let states_until = match hosts {
+        // The restore also passes over a state that a cut-off owner saves until the new claim exists.
+        FormerHosts::Gone => Timestamp::from_nanos(i64::MAX),
+        // The claim may follow weeks later. It must not hide what production has saved meanwhile.
+        FormerHosts::MayReturn => newest_at,
+    };
     let ownership = TargetOwnership {
         claim: Some(TargetClaim { states_until, ..predecessor }),
         restored_from: Some(RestoredState { saved_at, newest_at }),
         ..TargetOwnership::default()
     };
     vec![put_settings(BackupSettings { ownership, ..(**settings).clone() })]
+}
+
+/// Records the [`awaited_managers`] of a restore from a target or from a file. Apply it after
+/// [`plan_succession`], and before the new epoch demotes the managers.
+#[must_use]
+pub fn plan_wait_for_managers(state: &State, hosts: FormerHosts) -> Vec<Change> {
+    let Some(settings) = state.backups().settings() else { return Vec::new() };
+
+    let mut restored = BackupSettings::clone(settings);
+    let former_managers = &mut restored.ownership.former_managers;
+    match hosts {
+        FormerHosts::Gone => former_managers.clear(),
+        // A backup file of a trial still lists the managers of production.
+        FormerHosts::MayReturn => former_managers.extend(state.managers().map(|node| node.id())),
+    }
+
+    vec![put_settings(restored)]
 }
 
 /// Ends the report of a former owner, until it leaves another trace.

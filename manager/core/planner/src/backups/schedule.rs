@@ -4,11 +4,14 @@
 //! For example, the cluster is off from Friday to Monday. It then makes one backup, and not three.
 //! If that fails, it tries again after ten minutes, then after an hour, and then on schedule.
 
-use super::coverage::{Coverage, CoveredData};
+use super::{
+    coverage::{Coverage, CoveredData},
+    ownership::target_owner,
+};
 use crate::{clock_skew::SKEW_MAX, cron::calendar::Calendar};
 use std::time::Duration;
 use swarm_state::{BackupAttempt, BackupSettings, BackupSource, State};
-use swarm_types::Timestamp;
+use swarm_types::{Timestamp, backups::status::BackupTargetOwner};
 
 /// The delays after the first failures. The next attempts follow the schedule, because each one may
 /// freeze tasks.
@@ -19,12 +22,12 @@ const VERIFICATION_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the settings while the cluster may write to the target.
 pub(super) fn active_settings(state: &State) -> Option<&BackupSettings> {
-    state
-        .backups()
-        .settings()
-        .map(|settings| &**settings)
-        .filter(|settings| settings.enabled_at.is_some() && !state.is_rehearsal())
-        .filter(|settings| settings.ownership.lost_to.is_none())
+    let settings = state.backups().settings()?;
+
+    match target_owner(state, settings)? {
+        BackupTargetOwner::ThisSwarm | BackupTargetOwner::Pending => Some(settings),
+        BackupTargetOwner::OtherSwarm => None,
+    }
 }
 
 /// Returns the next occurrence of the cluster's schedule.

@@ -1,7 +1,7 @@
 //! Tests which of several swarms writes to a shared target, and which state a restore takes.
 
 use super::*;
-use swarm_planner::backups::OwnershipDecision;
+use swarm_planner::{backups::OwnershipDecision, restored_nodes::FormerHosts};
 use swarm_state::{Cluster, Object, TargetOwnership};
 use swarm_types::backups::epochs::{EpochRecord, NoSavedState, SavedState, TargetSurvey};
 
@@ -60,9 +60,22 @@ fn first_site() -> (Leader, TargetSurvey) {
 
 /// Restores the state of [`first_site`].
 fn restore(target: &TargetSurvey, epoch: u64) -> Leader {
+    restore_with(target, epoch, FormerHosts::Gone)
+}
+
+/// The only manager of the backup is `old`, which is down afterwards.
+fn restore_with(target: &TargetSurvey, epoch: u64, hosts: FormerHosts) -> Leader {
     let (mut site, _) = first_site();
-    let changes = backups::plan_succession(&site.world.state, target, site.world.now);
-    site.world.commit(Actor::Planner, changes);
+    let world = &mut site.world;
+    world.add_node("old");
+    world.edit_node("old", |node| {
+        node.role = swarm_types::Role::Manager;
+        node.raft_id = Some(1);
+    });
+    world.down("old");
+
+    world.commit(Actor::Planner, backups::plan_succession(&world.state, target, world.now, hosts));
+    world.commit(Actor::Planner, backups::plan_wait_for_managers(&world.state, hosts));
     site.force_epoch(epoch);
     site
 }
@@ -88,6 +101,50 @@ fn an_old_site_stops_before_the_first_backup_of_the_new_one() {
 
     new.world.advance(4 * DAY);
     assert!(new.survey(&mut target) && new.ownership().former_owner.is_none());
+}
+
+#[test]
+fn a_trial_leaves_the_target_alone() {
+    let (mut production, mut target) = first_site();
+    let before = target.clone();
+    let mut trial = restore_with(&target, 10, FormerHosts::MayReturn);
+
+    trial.world.advance(DAY);
+
+    assert_eq!(trial.steps(), []);
+    assert!(trial.request("data").is_err());
+    assert!(!trial.survey(&mut target));
+    assert_eq!(target, before);
+    assert!(production.survey(&mut target));
+}
+
+#[test]
+fn a_restored_swarm_owns_the_target_once_its_former_manager_is_removed_or_has_joined() {
+    for has_joined in [false, true] {
+        let (mut old, mut target) = first_site();
+        let mut new = restore_with(&target, 10, FormerHosts::MayReturn);
+
+        if has_joined {
+            new.world.node_state("old", NodeState::Ready);
+        } else {
+            new.world.remove_node("old");
+        }
+
+        assert!(new.survey(&mut target) && !old.survey(&mut target));
+        assert!(new.ownership().former_managers.is_empty());
+    }
+}
+
+#[test]
+fn a_late_removal_hides_no_newer_backup_of_production() {
+    let (mut production, mut target) = first_site();
+    let mut trial = restore_with(&target, 10, FormerHosts::MayReturn);
+    let saved_at = production.save_night(&mut target);
+
+    trial.world.remove_node("old");
+
+    assert!(!trial.survey(&mut target) && production.survey(&mut target));
+    assert_eq!(choose(&target, None), Ok(saved_at));
 }
 
 #[test]
