@@ -98,6 +98,8 @@ pub fn inspect_obstacles(id: &str) -> String {
 }
 /// `GET`: Show the last rebalance that had moves.
 pub const INSPECT_REBALANCE: &str = "/swarm/rebalance";
+/// `GET`: Show what a restored swarm still lacks.
+pub const INSPECT_RECOVERY: &str = "/swarm/recovery";
 /// `GET`: Describe the client and its manager.
 pub const INSPECT_SESSION: &str = "/swarm/session";
 /// `GET`: Show the use, the grants and the quota of a stack.

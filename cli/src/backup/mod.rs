@@ -14,6 +14,7 @@ mod key_file;
 mod keys;
 mod list;
 mod losses;
+mod recovery;
 mod restored;
 mod runs;
 mod save;
@@ -23,6 +24,7 @@ mod target;
 pub(crate) use file::load_file;
 pub(crate) use key_file::read_key;
 pub(crate) use keys::DecryptionFlags;
+pub(crate) use recovery::{wait_for_data, warn_of_awaited_managers};
 pub(crate) use restored::{parse_restore_time, report_restored_state};
 pub(crate) use target::{is_target_url, resolve_target};
 

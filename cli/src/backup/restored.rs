@@ -1,5 +1,6 @@
 //! Tells after `swarm restore URL` which state is back, and whether the swarm owns its target.
 
+use super::warn_of_awaited_managers;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
@@ -56,6 +57,10 @@ pub(crate) async fn report_restored_state(cli: &Cli, request: &ClusterRestore) -
 
     for status in sources.iter().filter(|status| status.condition == BackupCondition::Unverified) {
         warn(&format!("WARNING: {} may not come back: {}", status.source, status.reason));
+    }
+
+    if warn_of_awaited_managers(cli).await? {
+        return Ok(());
     }
 
     match settings.owner {

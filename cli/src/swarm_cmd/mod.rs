@@ -206,7 +206,8 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
 
     warn_of_setup_problems(cli).await;
     if request.force_new_cluster {
-        restore::warn_of_lost_revocations(cli).await
+        let commands = "`swarm join-token --rotate`, `node rm` and `stack revoke`";
+        restore::warn_of_lost_revocations(cli, commands).await
     } else {
         confirm_encryption(&args.spec, cli).await
     }

@@ -28,7 +28,7 @@ pub(crate) struct RestoreArgs {
     /// Start a separate copy that contacts no original node and changes no backup
     #[arg(long)]
     rehearsal: bool,
-    /// Do not wait for the former nodes: start their tasks and restore their data at once
+    /// The former nodes are lost: restore their data at once, and take over the target of the backups
     #[arg(long)]
     hosts_gone: bool,
     /// Start this stack in the rehearsal
@@ -73,8 +73,12 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         print_unlock_instructions(cli).await?;
     }
 
+    print("The join tokens are new. Those of the backup admit no host.\n")?;
+
     if let Some(request) = &request {
         backup::report_restored_state(cli, request).await?;
+    } else {
+        backup::warn_of_awaited_managers(cli).await?;
     }
 
     if args.rehearsal {
@@ -83,10 +87,11 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         } else {
             args.stack.join(", ")
         };
-        return print(&format!(
+        print(&format!(
             "This swarm is a rehearsal, and starts {stacks}. `swarm doctor` shows what waits or \
              is left out.\n"
-        ));
+        ))?;
+        return backup::wait_for_data(cli).await;
     }
 
     if args.hosts_gone {
@@ -95,7 +100,10 @@ pub(crate) async fn restore(args: &RestoreArgs, invocation: &Invocation, cli: &C
         print_recovery_instructions(cli, node).await?;
         warn(&format!("WARNING: the data of a silent node returns elsewhere. {CUT_OFF_HOST}"));
     }
-    warn_of_lost_revocations(cli).await
+    warn_of_lost_revocations(cli, "`swarm node rm` and `stack revoke`").await?;
+
+    // A file has no data.
+    if request.is_some() { backup::wait_for_data(cli).await } else { Ok(()) }
 }
 
 /// Returns `None` for a file.
@@ -131,19 +139,17 @@ async fn print_recovery_instructions(cli: &Cli, own: NodeId) -> CliResult {
     print(&format!(
         "The former nodes have at least two minutes to return with their data.\n\
          The other volumes then come from the backup, and their tasks start.\n\
+         That continues if you interrupt this command.\n\
          If all former nodes are lost, join the new hosts and skip the wait:\n\n    \
          swarm node rm --force {former}\n\n"
     ))
 }
 
 /// A restored or forced state may lack the latest writes. Docker Swarm has no users, and gets no
-/// warning.
-pub(super) async fn warn_of_lost_revocations(cli: &Cli) -> CliResult {
+/// warning. `commands` names the revocations that the operator must repeat.
+pub(super) async fn warn_of_lost_revocations(cli: &Cli, commands: &str) -> CliResult {
     let Some(users) = cli.api.find::<Vec<User>>(paths::LIST_USERS).await? else { return Ok(()) };
-    warn(
-        "WARNING: this state may lack later revocations. Repeat each `swarm join-token \
-         --rotate`, `node rm` and `stack revoke` since.",
-    );
+    warn(&format!("WARNING: this state may lack later revocations. Repeat each {commands} since."));
 
     let names: Vec<_> =
         users.iter().filter(|user| needs_resume(user)).map(|user| user.name.as_str()).collect();

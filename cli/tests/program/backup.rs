@@ -230,7 +230,9 @@ fn restore_sends_the_stream_and_prints_the_instructions_of_init() {
     fixture.encode_file(&stream);
     let run = fixture
         .run("restore --identity identity --advertise-addr 10.0.0.1 --availability drain file");
-    assert_eq!(run, CliOutput::ok(&fixture.run("init").out.replace("initialized", "restored")));
+    let instructions = fixture.run("init").out.replace("initialized", "restored");
+    let tokens = "The join tokens are new. Those of the backup admit no host.";
+    assert_eq!(run, CliOutput::ok(&format!("{instructions}{tokens}\n")));
     let request = &fixture.daemon.writes()[0];
     assert_eq!(
         request.query,

@@ -217,6 +217,9 @@ declare_endpoints! {
     /// - `from` (required): The host name or the id of the node, which may be removed.
     endpoint("GET", "/swarm/volume-restore-plan", "volume.restore-plan", Cluster, Read(backups::restores::plan_for_node))
         => plan_node_restore() -> 200 NodeRestorePlan;
+    /// Show what a restored swarm still lacks. Serves `swarm restore`, which waits for the data.
+    endpoint("GET", "/swarm/recovery", "swarm.recovery", Cluster, Read(backups::restores::inspect_recovery))
+        => inspect_recovery() -> 200 swarm_types::backups::recovery::RecoveryStatus;
     /// Cancel the move of a volume. Serves `swarm volume move --cancel`. A deployer may cancel only
     /// a restore.
     endpoint("POST", "/swarm/volumes/{id}/cancel-move", "volume.cancel-move", Deploy, Write(|c, r| records::cancel(c, r).boxed()))

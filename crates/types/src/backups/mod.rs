@@ -3,6 +3,7 @@
 
 pub mod epochs;
 pub mod policy;
+pub mod recovery;
 mod state_stream;
 pub mod status;
 mod target;

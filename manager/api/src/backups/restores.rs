@@ -16,13 +16,18 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_planner::{
+    backups::{awaited_managers, target_owner},
     orchestrator::predict_file_losses,
-    volume_moves::{RestoreRequest, StartedRestore, plan_node_restore, start_restore},
+    volume_moves::{
+        RestoreRequest, StartedRestore, list_missing_data, plan_node_restore, start_restore,
+    },
     volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
 use swarm_state::{BackupSource, DataLocation, RestoreKind, State, VolumeMove};
-use swarm_types::{Timestamp, claims::is_bind_path, volumes::StartedVolumeMove};
+use swarm_types::{
+    Timestamp, backups::recovery::RecoveryStatus, claims::is_bind_path, volumes::StartedVolumeMove,
+};
 
 pub(crate) async fn start(context: &Context, request: &ApiRequest) -> ApiResult {
     let volume = request.target.as_str();
@@ -76,6 +81,20 @@ pub(crate) fn plan_for_node(_: &Context, request: &ApiRequest, view: &View) -> A
         "" => Err(VolumeError::NoNode.into()),
         node => json(StatusCode::OK, &plan_node_restore(&view.state, node)?),
     }
+}
+
+pub(crate) fn inspect_recovery(_: &Context, _: &ApiRequest, view: &View) -> ApiResult {
+    let state = &view.state;
+    let awaited_managers = match state.backups().settings() {
+        Some(settings) if target_owner(state, settings).is_some() => {
+            awaited_managers(state, &settings.ownership)
+        }
+        // The backups are off, or this is a rehearsal.
+        _ => Vec::new(),
+    };
+    let missing_data = list_missing_data(state, crate::now(), &mut rand::random::<[u8; 16]>);
+
+    json(StatusCode::OK, &RecoveryStatus { awaited_managers, missing_data })
 }
 
 /// Only an admin of the cluster sees a move that is no restore.

@@ -56,6 +56,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/volumes/{id}/move root 404 403
     POST /swarm/volumes/{id}/restore deployer 404 404
     GET /swarm/volume-restore-plan root 400 403
+    GET /swarm/recovery root 200 403
     POST /swarm/volumes/{id}/cancel-move deployer 400 400
     POST /swarm/volumes/{id}/forget root 404 403
     POST /swarm/volumes/{id}/adopt root 400 403

@@ -4,6 +4,10 @@
 //! For example, `db` had `data` on n1, and `swarm restore` runs on new hosts. The task waits while
 //! n1 may return. Once n1 is down or removed, the leader restores `data` on another node.
 
+mod progress;
+
+pub use progress::list_missing_data;
+
 use super::{
     lost_hosts::{advance_lost_hosts, mark_lost_hosts},
     restore_group::{RestoreGroup, UsingSlot},
@@ -169,8 +173,8 @@ enum RecoveryObstacle<'a> {
     #[error("waits for a node to be restored on ({0}): add or label a node, or change the service")]
     NoTarget(VolumeError),
     /// Holds the text that the failed restore has stored.
-    #[error("{0}")]
-    Failed(&'a str),
+    #[error("{text}")]
+    Failed { text: &'a str, is_retry_queued: bool },
 }
 
 /// Returns the batches that start the next restore, or else those that update the missing and the
@@ -229,6 +233,33 @@ pub fn advance_data_recovery(
     of_copies.chain(advance_lost_hosts(state)).collect()
 }
 
+/// Returns the obstacle of a copy after its restore has failed, with a command for each choice.
+///
+/// It names the nodes by their ids, because the restoring host often has the name of the former one.
+pub(super) fn describe_failed_recovery(
+    state: &State,
+    part: &VolumeMove,
+    name: &str,
+    error: &str,
+) -> String {
+    let host = state.hostname(part.target);
+    let origin = part.restore.as_ref().map_or(part.source, |restore| restore.origin);
+    let (origin, source, target) = (origin.short(), part.source.short(), part.target.short());
+
+    // The path of a bind may have any character.
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
+    let name =
+        if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+
+    format!(
+        "is not back on node {host} ({error}): take the backup with \
+         `swarm volume restore --from {origin} --node {target} {name}`, which sets present files \
+         aside, keep the files on that node with \
+         `swarm volume adopt --from {source} {name} {target}`, or give the data up with \
+         `swarm volume forget --node {source} {name}`"
+    )
+}
+
 struct MissingCopy<'a> {
     group: RestoreGroup<'a>,
     name: &'a str,
@@ -258,7 +289,12 @@ impl<'a> MissingCopy<'a> {
         let users = group.users(name);
         let has_failed = !recovery.failed_on.is_empty();
         let is_idle = state.volumes().named(name).is_some_and(|volume| volume.move_id.is_none());
-        if recovery.is_manual && !has_failed && is_idle && self.is_dispensable(records, &users) {
+        let is_node_removed = state.node(home).is_none();
+        if recovery.is_manual
+            && !has_failed
+            && is_idle
+            && self.is_dispensable(records, &users, is_node_removed)
+        {
             return RecoveryStep::GiveUp;
         }
 
@@ -292,7 +328,11 @@ impl<'a> MissingCopy<'a> {
 
         // The error of a failed restore stays visible.
         if has_failed {
-            RecoveryStep::Wait(RecoveryObstacle::Failed(&recovery.obstacle))
+            let is_retry_queued = matches!(obstacle, RecoveryObstacle::Queued);
+            RecoveryStep::Wait(RecoveryObstacle::Failed {
+                text: &recovery.obstacle,
+                is_retry_queued,
+            })
         } else {
             RecoveryStep::Wait(obstacle)
         }
@@ -331,7 +371,12 @@ impl<'a> MissingCopy<'a> {
     }
 
     /// Whether the copy had no files, or has the label of each user for a start without it.
-    fn is_dispensable(&self, records: &VolumeRecords<'_>, users: &[UsingSlot<'_>]) -> bool {
+    fn is_dispensable(
+        &self,
+        records: &VolumeRecords<'_>,
+        users: &[UsingSlot<'_>],
+        is_node_removed: bool,
+    ) -> bool {
         if self.copy.condition == CopyCondition::Empty {
             return true;
         }
@@ -349,7 +394,7 @@ impl<'a> MissingCopy<'a> {
 
             if records.is_sticky_data(self.name, spec) {
                 // A node that is only down may still return with the files.
-                excludes && self.group.state.node(self.group.home).is_none()
+                excludes && is_node_removed
             } else {
                 excludes || accepts_loss(spec)
             }

@@ -1,0 +1,69 @@
+//! Tests for which data `swarm restore` waits, and which data makes it fail.
+
+use super::*;
+use swarm_planner::volume_moves::list_missing_data;
+
+fn list_states(world: &mut World) -> String {
+    let missing = list_missing_data(&world.state, world.now, &mut world.ids);
+    Vec::from_iter(missing.iter().map(|data| format!("{} {}", data.name, data.state))).join(", ")
+}
+
+#[test]
+fn the_wait_lasts_until_the_present_nodes_have_their_data() {
+    let mut world = World::with_nodes(1);
+    world.label("n1", "disk", "ssd");
+    let world = world.service_with("db", 1, sticky("data")).service_with(
+        "fast",
+        1,
+        both(sticky("index"), constrain(&["node.labels.disk==ssd"])),
+    );
+    let mut world = restored(saved(world));
+    assert_eq!(list_states(&mut world), "data awaits new node, index awaits new node");
+
+    world.add_node("n2");
+    assert_eq!(list_states(&mut world), "data awaits former node, index awaits former node");
+
+    // The leader has yet to start the restore.
+    world.down("n1");
+    assert_eq!(list_states(&mut world), "data restoring, index awaits new node");
+
+    recover(&mut world);
+    assert_eq!(list_states(&mut world), "data restoring, index awaits new node");
+
+    complete(&mut world);
+    assert_eq!(list_states(&mut world), "index awaits new node");
+}
+
+#[test]
+fn a_failed_restore_blocks_once_no_other_node_is_left_and_names_each_choice() {
+    let mut world = restored_with(saved(database()), FormerHosts::Gone);
+    world.add_node("n4");
+    recover(&mut world);
+
+    end_pass(&mut world, Err("it has files"));
+
+    assert_eq!(list_states(&mut world), "data blocked");
+    let missing = list_missing_data(&world.state, world.now, &mut world.ids);
+    let (old, new) = (world.node_id("n1"), world.node_id("n4"));
+    for command in [
+        format!("`swarm volume restore --from {} --node {} data`", old.short(), new.short()),
+        format!("`swarm volume adopt --from {} data {}`", old.short(), new.short()),
+    ] {
+        assert!(missing[0].message.contains(&command), "{missing:?}");
+    }
+
+    world.add_node("n5");
+    assert_eq!(list_states(&mut world), "data restoring");
+}
+
+#[test]
+fn data_without_a_backup_blocks_unless_a_label_excludes_it() {
+    let excluded = both(sticky("cache"), label(EXCLUDE_LABEL, "/cache"));
+    let world = saved(World::with_nodes(1).service_with("web", 1, excluded));
+    let world = world.service_with("db", 1, sticky("data")).settled();
+
+    let mut world = restored_with(world, FormerHosts::Gone);
+    world.add_node("n2");
+
+    assert_eq!(list_states(&mut world), "cache dispensable, data blocked");
+}
