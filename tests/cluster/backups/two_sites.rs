@@ -3,14 +3,16 @@
 use super::ClusterWithBucket;
 use anyhow::{Context as _, Result, ensure};
 use std::path::PathBuf;
-use swarm_testkit::{BUSYBOX, Cluster};
+use swarm_testkit::{BUSYBOX, Cluster, Output};
 use swarm_tests::LONG_TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 
 const TARGET: &str = "s3://bucket/prod --key-file prod.key";
 const CHECKS: &[Check<ClusterWithBucket>] = &[
     ("a bucket with versions is a problem until it has a rule", versions_need_a_rule),
+    ("a trial leaves the bucket to the old site", a_trial_takes_nothing_over),
     ("the old site stops its backups, and both report it", the_old_site_stops),
+    ("a restore keeps the newer files of its host", newer_files_need_a_choice),
     ("the next restore has the new rows, and --at the old ones", restores_choose_their_state),
     ("only --take-over returns the bucket to the old site", the_old_site_takes_over),
     ("a locked bucket survives a thief", a_locked_bucket_survives),
@@ -51,12 +53,28 @@ fn set_up() -> Result<ClusterWithBucket> {
 
 /// Restores on host 2, and waits until the volume has exactly these files.
 fn restore(site: &ClusterWithBucket, arguments: &str, files: &[&str]) -> Result<()> {
-    let script = format!(
-        "swarm restore {arguments} --advertise-addr h2
-        swarm node rm --force $(swarm node ls --quiet --filter role=worker)"
-    );
+    let script = format!("swarm restore {arguments} --advertise-addr h2 --hosts-gone");
     site.shell(2, &script)?.ok()?;
 
+    // The command has waited for the data.
+    let restored = site.shell(2, &format!("ls '{}'", site.volume_dir(2, "rows")))?.lines()?;
+    ensure!(restored == files, "the command has ended with {restored:?}");
+
+    remove_former_nodes(site)?;
+    expect_files(site, files)
+}
+
+/// The paused host takes no data, so the command does not wait for the former nodes.
+fn restore_paused(site: &ClusterWithBucket) -> Result<Output> {
+    site.shell(2, &format!("swarm restore {TARGET} --advertise-addr h2 --availability pause"))
+}
+
+fn remove_former_nodes(site: &ClusterWithBucket) -> Result<()> {
+    let script = "swarm node rm --force $(swarm node ls --quiet --filter role=worker)";
+    site.shell(2, script)?.ok().map(drop)
+}
+
+fn expect_files(site: &ClusterWithBucket, files: &[&str]) -> Result<()> {
     let found = site.cluster.until("the restored task", LONG_TIMEOUT, || {
         site.shell(2, "swarm service exec db ls /data")?.lines()
     })?;
@@ -119,9 +137,32 @@ fn configure_bucket(site: &ClusterWithBucket, setting: &str, document: &str) -> 
     site.shell(1, &script)?.ok().map(drop)
 }
 
-fn the_old_site_stops(site: &ClusterWithBucket) -> Result<()> {
-    restore(site, TARGET, &["first"])?;
+fn a_trial_takes_nothing_over(site: &ClusterWithBucket) -> Result<()> {
     let before = site.list_objects()?;
+
+    let trial = restore_paused(site)?;
+
+    for warning in ["this swarm saves no backups", "volume rows is on node h1"] {
+        ensure!(trial.status.success() && trial.stderr.contains(warning), "{trial}");
+    }
+    site.shell(2, "swarm backup run")?.fails_with("run `swarm node rm --force")?;
+    expect_doctor(site, 2, "this restored swarm saves no backups")?;
+    ensure!(site.list_objects()? == before, "the trial has changed the bucket");
+
+    site.shell(1, "swarm backup run")?.ok()?;
+    site.shell(2, "swarm leave --force")?.ok().map(drop)
+}
+
+fn the_old_site_stops(site: &ClusterWithBucket) -> Result<()> {
+    restore_paused(site)?.ok()?;
+    site.shell(2, "swarm node update --availability active h2")?.ok()?;
+    remove_former_nodes(site)?;
+    expect_files(site, &["first"])?;
+    let before = site.cluster.until("the claim of the new site", LONG_TIMEOUT, || {
+        let objects = site.list_objects()?;
+        ensure!(objects.iter().any(|(key, _)| key.contains("/epochs/claim-1-")), "{objects:?}");
+        Ok(objects)
+    })?;
 
     let stale_run = site.shell(1, "swarm service exec db touch /data/stale; swarm backup run")?;
 
@@ -134,6 +175,19 @@ fn the_old_site_stops(site: &ClusterWithBucket) -> Result<()> {
     site.shell(2, "swarm service exec db touch /data/new; swarm backup run")?.ok()?;
     expect_doctor(site, 2, "the older swarm of h1 reached s3://bucket/prod")?;
     site.shell(2, "swarm backup accept state; ! swarm doctor | grep backup-owner")?.ok().map(drop)
+}
+
+fn newer_files_need_a_choice(site: &ClusterWithBucket) -> Result<()> {
+    site.shell(2, "swarm service exec db touch /data/unsaved; swarm leave --force")?.ok()?;
+
+    let script = format!("swarm restore {TARGET} --advertise-addr h2 --hosts-gone");
+    let output = site.shell(2, &script)?;
+
+    output.fails_with("volume rows already has files that are newer than the backup")?;
+    let mut quoted = output.stderr.split('`');
+    let advice = quoted.find(|text| text.starts_with("swarm volume restore"));
+    site.shell(2, advice.with_context(|| output.to_string())?)?.ok()?;
+    expect_files(site, &["first", "new"])
 }
 
 fn restores_choose_their_state(site: &ClusterWithBucket) -> Result<()> {

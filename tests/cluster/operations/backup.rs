@@ -102,7 +102,7 @@ fn rejected_restore_changes_nothing(cluster: &Cluster) -> Result<()> {
 fn objects(cluster: &Cluster, number: u8) -> Result<Value> {
     let get = |path| cluster.api(number, &Request::get(path))?.json();
     let swarm = get("/swarm")?;
-    let swarm = ["ID", "Spec", "JoinTokens", "TLSInfo"].map(|field| swarm[field].clone());
+    let swarm = ["ID", "Spec", "TLSInfo"].map(|field| swarm[field].clone());
     Ok(json!([
         swarm,
         get("/services")?,
@@ -115,7 +115,7 @@ fn objects(cluster: &Cluster, number: u8) -> Result<Value> {
 fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
     let expected = objects(cluster, 1)?;
     let containers = task_containers_on(cluster, [WORKER])?;
-    let token = swarm_stdout(cluster, "join-token --quiet worker")?;
+    let former_token = swarm_stdout(cluster, "join-token --quiet worker")?;
     let writes = WriteRecorder::default();
     let acknowledged = writes.during(cluster, "write", || {
         shell(cluster, 1, "swarm backup --passphrase-file passphrase last")?.ok()?;
@@ -151,6 +151,10 @@ fn another_host_takes_over(cluster: &Cluster) -> Result<()> {
     // The restored state survives a crash, and replicates to a second manager.
     cluster.agent(NEW_MANAGER).manager().context("no manager runs")?.kill()?;
     cluster.until("the restarted manager", TIMEOUT, || config_names(cluster, NEW_MANAGER))?;
+    cluster
+        .swarm(NEW_WORKER, &["join", "--token", &former_token, "h5"])?
+        .fails_with("valid join token")?;
+    let token = cluster.swarm(NEW_MANAGER, &["join-token", "--quiet", "worker"])?.ok()?;
     cluster.swarm(NEW_WORKER, &["join", "--token", &token, "h5"])?.ok()?;
     cluster
         .swarm(

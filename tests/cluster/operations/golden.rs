@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, GoldenSet, GoldenTarget, Request, Testbed};
 use swarm_tests::scenario::{CheckOrder, Scenario};
-use swarm_tests::services::{swarm_stdout, wait_for_container};
+use swarm_tests::services::{swarm, swarm_stdout, wait_for_container};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -49,7 +49,7 @@ fn backups_are_restored(cluster: &Cluster) -> Result<()> {
             let response = cluster.until(kind, TIMEOUT, || {
                 host.unix_request(&socket, &Request::get(&format!("/{kind}")))?.json()
             })?;
-            golden.expect_objects(kind, response, &["Version", "UpdatedAt"])?;
+            golden.expect_objects(kind, response, &["Version", "UpdatedAt", "JoinTokens"])?;
         }
         // The suspension of its credentials gives each user a new version.
         let mut users: serde_json::Value =
@@ -87,7 +87,9 @@ fn targets_are_restored(cluster: &Cluster) -> Result<()> {
 
         let source = format!("'file://{}' --key-file '{}'", target.display(), key.display());
         let ip = host.ip();
-        swarm_stdout(cluster, &format!("restore {source} --hosts-gone --advertise-addr {ip}"))?;
+        // No task can start on the dump of `rows`.
+        swarm(cluster, &format!("restore {source} --hosts-gone --advertise-addr {ip}"))?
+            .fails_with("the backup is a dump")?;
 
         expect_last_run(cluster, &golden)?;
         erase_swarm(cluster)?;

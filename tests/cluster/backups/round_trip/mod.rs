@@ -61,11 +61,15 @@ fn services_return(sites: &Sites) -> Result<()> {
     sites.cluster.host(OLD_MANAGER).power_off()?;
     sites.cluster.host(OLD_WORKER).power_off()?;
 
-    sites
-        .run(NEW_MANAGER, "swarm restore file://$PWD/target --key-file key --advertise-addr h3")?;
+    // A paused host takes no data, so the command does not wait for the former nodes.
+    let restore = "swarm restore file://$PWD/target --key-file key --advertise-addr h3";
+    sites.run(NEW_MANAGER, &format!("{restore} --availability pause"))?;
     let token = sites.run(NEW_MANAGER, "swarm join-token --quiet worker")?;
     sites.run(NEW_WORKER, &format!("swarm join --token {token} h3:2377"))?;
-    sites.run(NEW_MANAGER, "swarm node rm --force h1 h2")?;
+    sites.run(
+        NEW_MANAGER,
+        "swarm node update --availability active h3; swarm node rm --force h1 h2",
+    )?;
 
     for project in &sites.projects {
         sites.expect_files(project, "2")?;
