@@ -38,6 +38,6 @@ pub use fixed_hosts::{FixedHost, find_fixed_host};
 pub use home_records::{delete_unused_homes, end_renamed_homes};
 pub use moves::{cancel_move, end_copy_pass, start_move};
 pub use node_restore::plan_node_restore;
-pub use recovery::{advance_data_recovery, plan_data_recovery};
+pub use recovery::{advance_data_recovery, list_missing_data, plan_data_recovery};
 pub use restores::{RestoreRequest, StartedRestore, start_restore};
 pub use tie_return::add_tie_return;

@@ -7,7 +7,8 @@
 //! the tasks stays in the phase `cancelling` until the node has undone that.
 
 use super::{
-    home_records::HomeRecords, hostname_ties::move_hostname_homes, restore_group::RestoreGroup,
+    home_records::HomeRecords, hostname_ties::move_hostname_homes,
+    recovery::describe_failed_recovery, restore_group::RestoreGroup,
 };
 use crate::{
     backups::follow_data,
@@ -212,7 +213,7 @@ pub(super) fn cancel_restore(state: &State, moving: &VolumeMove, now: Timestamp)
     }
 
     for part in moving.parts() {
-        edit_recoveries(&mut records, &part, |recovery, _| recovery.is_manual = true);
+        edit_recoveries(&mut records, &part, |recovery, _, _| recovery.is_manual = true);
     }
     records.changes()
 }
@@ -255,29 +256,25 @@ fn record_failed_recovery(
     error: &str,
 ) {
     let target = state.hostname(part.target);
-    edit_recoveries(records, part, |recovery, hostname| {
+    edit_recoveries(records, part, |recovery, name, hostname| {
         recovery.failed_on.insert(part.target);
         // The same host may have joined again, with newer files.
         recovery.is_manual |= hostname == target;
-        recovery.obstacle = format!(
-            "is not back on node {target} ({error}): try again with `swarm volume restore`, \
-             accept the files of a node with `swarm volume adopt`, \
-             or start empty with `swarm volume forget`"
-        );
+        recovery.obstacle = describe_failed_recovery(state, part, name, error);
     });
 }
 
-/// `edit` also gets the host name of the copy.
+/// `edit` also gets the name of the volume, and the host name of the copy.
 fn edit_recoveries(
     records: &mut VolumeRecords<'_>,
     moving: &VolumeMove,
-    edit: impl Fn(&mut CopyRecovery, &str),
+    edit: impl Fn(&mut CopyRecovery, &str, &str),
 ) {
     for name in &moving.volumes {
         if let Some(copy) = records.edit(name).copies.get_mut(&moving.source)
             && let Some(recovery) = &mut copy.recovery
         {
-            edit(recovery, &copy.hostname);
+            edit(recovery, name, &copy.hostname);
         }
     }
 }

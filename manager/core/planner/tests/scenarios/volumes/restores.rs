@@ -2,6 +2,7 @@
 //! data.
 
 mod newer_copies;
+mod progress;
 mod replication;
 mod ties;
 mod whole_node;
