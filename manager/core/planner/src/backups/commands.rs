@@ -3,7 +3,7 @@
 use super::{
     coverage::Coverage,
     expiry::{clear_dates, update_dates},
-    ownership::{accept_former_owner, recorded_states},
+    ownership::{accept_former_owner, awaited_managers, recorded_states},
     pace::Throttle,
     runs::{cancel_runs, new_run, put_run, waits_for_other_stack, with_companions},
     schedule::active_settings,
@@ -16,7 +16,7 @@ use swarm_state::{
     Requester, Service, SnapshotLoss, State,
 };
 use swarm_types::{
-    IdSource, ServiceSpec, Timestamp,
+    IdSource, NodeId, ServiceSpec, Timestamp,
     anonymous_volumes::{AnonymousOwner, anonymous_label},
     backups::{
         BackupTarget,
@@ -50,6 +50,12 @@ pub enum BackupError {
     ForeignTarget(String),
     #[error("another swarm owns the target of the backups: see `swarm doctor`")]
     TargetLost,
+    /// Holds the ids of the nodes.
+    #[error(
+        "this restored swarm saves no backups, because its former managers may still use the \
+         target: if they are gone for good, run `swarm node rm --force {0}`"
+    )]
+    FormerManagers(String),
     #[error("no data that the backups cover matches the request: see `swarm backup ls`")]
     NoSource,
     #[error("there is no backup to verify: see `swarm backup ls`")]
@@ -205,9 +211,7 @@ pub fn request_run(
         state.backups().settings().is_some()
     };
     if !is_allowed {
-        let has_lost_target =
-            state.backups().settings().is_some_and(|settings| settings.ownership.lost_to.is_some());
-        return Err(if has_lost_target { BackupError::TargetLost } else { BackupError::Disabled });
+        return Err(explain_refused_run(state, &requester));
     }
 
     let coverage = Coverage::of(state);
@@ -256,6 +260,20 @@ pub fn request_run(
     let run = BackupRun { requester, ..new_run(kind, members, now, ids) };
     let changes = [put_run(run.clone())].into_iter().chain(sources.changes()).collect();
     Ok((run, changes))
+}
+
+/// Only an admin of the cluster learns the ids of the nodes.
+fn explain_refused_run(state: &State, requester: &Requester) -> BackupError {
+    let Some(settings) = state.backups().settings() else { return BackupError::Disabled };
+    if settings.enabled_at.is_none() || state.is_rehearsal() {
+        return BackupError::Disabled;
+    }
+
+    let awaited = awaited_managers(state, &settings.ownership);
+    if awaited.is_empty() || *requester != Requester::Cluster {
+        return BackupError::TargetLost;
+    }
+    BackupError::FormerManagers(Vec::from_iter(awaited.iter().map(NodeId::as_str)).join(" "))
 }
 
 /// Returns all snapshots to the present retention: those from before a loss of data, and those of a
