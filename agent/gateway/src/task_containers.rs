@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 use swarm_host::task_labels::{
-    LABEL_CREATOR, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS, LABEL_RESTRICTED_BINDS, LABEL_STACK,
-    LABEL_TASK_ID, parse_ports,
+    LABEL_CREATOR, LABEL_FIRST_START, LABEL_IMAGE, LABEL_NETWORKS, LABEL_PORTS,
+    LABEL_RESTRICTED_BINDS, LABEL_SCRATCH_VOLUMES, LABEL_STACK, LABEL_TASK_ID, parse_ports,
 };
 use swarm_network::RESOLV_CONF;
 use swarm_protocol::images::ImageName;
@@ -116,6 +116,8 @@ fn take_agent_labels(labels: Option<&mut Value>) -> Vec<PortConfig> {
     };
 
     labels.remove(LABEL_CREATOR);
+    labels.remove(LABEL_FIRST_START);
+    labels.remove(LABEL_SCRATCH_VOLUMES);
     labels.remove(LABEL_NETWORKS);
     labels.remove(LABEL_RESTRICTED_BINDS);
     labels.remove(LABEL_STACK);

@@ -28,6 +28,13 @@ pub const LABEL_STACK: &str = "com.docker.swarm.stack";
 /// of the agent, which may pass links.
 pub const LABEL_RESTRICTED_BINDS: &str = "com.docker.swarm.restricted-binds";
 
+/// The volumes that the engine has created for the container end with it. Without this label, its
+/// slot keeps those of the image.
+pub const LABEL_SCRATCH_VOLUMES: &str = "com.docker.swarm.scratch-volumes";
+
+/// The seconds that a container on new data has to pass its health check.
+pub const LABEL_FIRST_START: &str = "com.docker.swarm.first-start";
+
 pub use swarm_protocol::restriction::LABEL_VOLUME_OWNER;
 
 /// Formats the value of [`LABEL_CREATOR`]. The driver name depends only on the path of the state

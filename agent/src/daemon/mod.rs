@@ -141,6 +141,7 @@ async fn serve(config: Config) -> Result<(), DaemonError> {
     let stop = CancellationToken::new();
     let volumes = Volumes::new(engine.clone(), paths.state_dir.clone());
     loops.spawn(stop.clone().run_until_cancelled_owned(volumes.clone().run_clean_up()));
+    loops.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&executor).run_volume_expiry()));
 
     // These loops end only when `stop` is cancelled.
     let mut critical_loops = FuturesUnordered::new();

@@ -61,4 +61,5 @@ pub use node::{
     Container, CopyMarker, Engine, EngineVolume, LABEL_DESTINATION, NodeVolumes, VolumeDirectory,
     import_staging_name, is_blank_directory, last_sent_attempt, measure_volume, unfinished_import,
 };
+pub use node::{ImageVolumeRecord, Seed, SlotPath};
 pub use tree::{SELINUX_XATTR, TreeBuilder, require_space, translate_foreign_ids};

@@ -1,4 +1,5 @@
-//! With `--compose`, the `VOLUME` of an image is data of its slot.
+//! The `VOLUME` of an image stays with its slot: on its node without a label, and as recorded data
+//! with `--compose`.
 
 use super::{constrain, expect_rows, idle_service};
 use crate::deployments::TestStack;
@@ -53,7 +54,49 @@ pub(super) fn the_volume_of_an_image_stays_with_its_slot(cluster: &Cluster) -> R
 
     let target = if new.host == 2 { 3 } else { 2 };
     stack.swarm(&format!("volume move {VOLUME} h{target}"))?.ok()?;
-    expect_rows(cluster, &wait_for_replacement(cluster, "slots_new", &updated)?, target, "first")
+    expect_rows(cluster, &wait_for_replacement(cluster, "slots_new", &updated)?, target, "first")?;
+
+    keep_without_a_label(cluster)
+}
+
+/// The check fails until the task has its row, as that of a database during its first start.
+fn keep_without_a_label(cluster: &Cluster) -> Result<()> {
+    let stack = TestStack::new(cluster, "plain")?;
+    let mut service = constrain(idle_service(), "node.role==worker");
+    service["image"] = json!(IMAGE);
+    service["volumes"] = json!([]);
+    service["deploy"]["restart_policy"] = json!({"delay": "100ms"});
+    service["entrypoint"] = json!(["sh", "-c"]);
+    service["command"] =
+        json!(["test -e /data/ready || { sleep 3; touch /data/ready; }; exec sleep 3600"]);
+    service["healthcheck"] =
+        json!({"test": ["CMD", "test", "-e", "/data/ready"], "interval": "500ms", "retries": 1});
+    let deploy =
+        |service: &Value| stack.deploy(&json!({"services": {"db": service}}).to_string(), "")?.ok();
+
+    deploy(&service)?;
+    let first = wait_for_container(cluster, "plain_db")?;
+    let tasks = stack.swarm("service ps --quiet plain_db")?.ok()?;
+    ensure!(tasks.lines().count() == 1, "the check has ended the first start: {tasks}");
+    first.exec(cluster, &["sh", "-c", "echo first >/data/table"])?;
+
+    // The removal of the container takes the volumes that the engine has named.
+    cluster.host(first.host).docker(&["rm", "--force", "--volumes", first.id()?.as_ref()])?.ok()?;
+    let restarted = wait_for_replacement(cluster, "plain_db", &first)?;
+    expect_rows(cluster, &restarted, first.host, "first")?;
+
+    service["environment"] = json!({"EDITED": "yes"});
+    deploy(&service)?;
+    let updated = wait_for_replacement(cluster, "plain_db", &restarted)?;
+    expect_rows(cluster, &updated, first.host, "first")?;
+
+    stack.swarm("service scale --detach plain_db=0")?.ok()?;
+    cluster.until("the report of the left volume", TIMEOUT, || {
+        let filter = "label=swarm.volume.kept-for=plain_db.1:/data";
+        let listed = stack.swarm(&format!("volume ls --filter {filter}"))?.ok()?;
+        ensure!(listed.contains("left behind"), "{listed}");
+        Ok(())
+    })
 }
 
 /// Gives both workers the same image.

@@ -4,7 +4,7 @@
 
 use super::{
     disk_usage::find_largest_user, docker_swarm::check_swarm_mode, engine_settings::check_settings,
-    helpers::check_helpers,
+    helpers::check_helpers, left_volumes::check_left_volumes,
 };
 use futures_util::future::join_all;
 use nix::sys::statvfs::statvfs;
@@ -58,11 +58,12 @@ impl HostChecks {
     pub(super) async fn check(&self) -> Vec<Finding> {
         let deadline = Instant::now() + ENGINE_TIMEOUT;
         let prefix = kernel_prefix(&self.state_dir);
-        let (info, kernel, manager, helpers) = tokio::join!(
+        let (info, kernel, manager, helpers, left) = tokio::join!(
             self.fetch_engine_info(),
             run_blocking(move || check_kernel(prefix)),
             self.fetch_manager_warnings(),
-            check_helpers(self.helpers, &self.state_dir)
+            check_helpers(self.helpers, &self.state_dir),
+            check_left_volumes(&self.engine)
         );
 
         let engine_info = info.as_ref().cloned().unwrap_or_default();
@@ -80,7 +81,7 @@ impl HostChecks {
             Err(finding) => vec![*finding],
         };
         let forwarding = self.check_forwarding().await;
-        [engine, swarm_mode, kernel, forwarding, disks, manager, helpers, set_aside].concat()
+        [engine, swarm_mode, kernel, forwarding, disks, manager, helpers, set_aside, left].concat()
     }
 
     async fn check_forwarding(&self) -> Vec<Finding> {

@@ -15,6 +15,7 @@ mod docker_swarm;
 mod engine_settings;
 mod helpers;
 mod host;
+mod left_volumes;
 mod managers;
 mod member;
 mod monitor;

@@ -23,7 +23,7 @@ use swarm_types::{
     NetworkId, NodeDevice, NodeId, Platform, PortConfig, PublishMode, RegistryAuth,
     ResourceRequirements, ServiceId, TaskDefaults, TaskId,
     access::{ServiceAccount, stack_of},
-    anonymous_volumes::SlotVolumes,
+    anonymous_volumes::{FIRST_START_TIMEOUT, ImageVolumeRules, SlotVolumes},
     bound_ports::BoundPort,
     host_access::{HostSettings, held_devices, split_cdi_name},
     sidecar::{SidecarSharing, VolumeAccess},
@@ -85,6 +85,10 @@ pub struct ContainerConfig {
     pub spec: ContainerSpec,
     /// The executor adds these to the mounts, once it knows the image.
     pub slot_volumes: Option<Box<SlotVolumes>>,
+    /// Without these and `slot_volumes`, the `VOLUME` of the image ends with the container.
+    pub image_volumes: Option<Box<ImageVolumeRules>>,
+    /// The time in which no health check ends a first start on new data.
+    pub first_start_timeout: Duration,
     pub resources: Option<ResourceRequirements>,
     /// The CDI devices are those that the scheduler has chosen, including the GPUs.
     pub host_settings: HostSettings,
@@ -187,6 +191,8 @@ impl ContainerConfig {
             name: container_name(task, shared, node_id),
             spec,
             slot_volumes: task.slot_volumes.clone(),
+            image_volumes: task.image_volumes.clone(),
+            first_start_timeout: task.first_start_timeout.unwrap_or(FIRST_START_TIMEOUT),
             resources: shared.template.resources.clone(),
             host_settings: host_settings(task, shared),
             log_driver: shared

@@ -510,6 +510,7 @@ fn container(task: TaskId, phase: &Phase) -> Container {
         id: ContainerId::new(task.as_str()),
         phase: phase.clone(),
         slot_volume_targets: Vec::new(),
+        has_image_volume: false,
     }
 }
 

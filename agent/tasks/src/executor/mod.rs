@@ -160,7 +160,7 @@ pub trait Executor: Send + Sync + 'static {
     fn observe_stop_grace<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, Duration>;
 
     /// Kills and removes a container with its anonymous volumes, and keeps the end of its log.
-    /// The volumes stay if the cluster has recorded one of them.
+    /// The volumes stay if the cluster has recorded one of them, or the slot keeps one.
     /// Succeeds if it does not exist.
     fn remove<'a>(&'a self, id: &'a ContainerId) -> ExecutorFuture<'a, ()>;
 
@@ -293,6 +293,8 @@ pub struct Container {
     pub phase: Phase,
     /// The targets of the anonymous volumes that are named after its slot.
     pub slot_volume_targets: Vec<String>,
+    /// It runs on a volume that this node keeps for its slot, or has written in one.
+    pub has_image_volume: bool,
 }
 
 impl Container {
@@ -319,6 +321,8 @@ pub struct RunningStatus {
     /// The published host ports, including those that the engine chose.
     pub ports: Vec<PortConfig>,
     pub has_anonymous_volume: bool,
+    /// Set for a container that has started on new data, until this time has passed.
+    pub first_start_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

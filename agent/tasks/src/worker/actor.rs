@@ -618,6 +618,8 @@ impl Actor {
             registry_auth: self.registry_auth(),
             restriction: current.restriction.clone(),
             slot_volumes: current.slot_volumes.clone(),
+            // The label that names the volumes after the slot may have been removed meanwhile.
+            image_volumes: config.image_volumes.or_else(|| current.image_volumes.clone()),
             ..config
         })
     }

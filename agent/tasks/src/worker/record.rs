@@ -245,6 +245,10 @@ impl TaskRecord {
             ContainerStatus { container_id: id.as_str().to_owned(), ..ContainerStatus::default() };
         if let Some(container) = observed {
             status.slot_volume_targets.clone_from(&container.slot_volume_targets);
+            status.has_image_volume = container.has_image_volume;
+        } else if let Some(earlier) = &self.status.container_status {
+            // The volume outlasts a container that another client has removed.
+            status.has_image_volume = earlier.has_image_volume;
         }
 
         self.status.port_status = PortStatus::default();
@@ -252,6 +256,9 @@ impl TaskRecord {
             Some(Phase::Running(running)) => {
                 status.pid = running.pid;
                 status.has_anonymous_volume = running.has_anonymous_volume;
+                if let Some(timeout) = running.first_start_timeout {
+                    status.first_start_seconds = timeout.as_secs().try_into().unwrap_or(u32::MAX);
+                }
                 status.healthy = running.health == Health::Healthy && self.status.check.is_none();
                 self.status.port_status.ports = running.ports.clone();
             }

@@ -237,7 +237,7 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
             Phase::Exited(exit) => {
                 plan_restart(record, exit, after_exit(record, exit, input), input)
             }
-            Phase::Running(running) => match running.health {
+            Phase::Running(running) => match starting_health(record, running) {
                 Health::Unchecked | Health::Healthy if !record.unhealthy => {
                     Action::Transition(Transition::started())
                 }
@@ -256,6 +256,19 @@ fn start(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 _ => stop_unhealthy(record),
             },
         },
+    }
+}
+
+/// The first start on new data has not failed before its timeout, whatever its check says. The
+/// reconciler repeats the inspection of a starting task with each list of the containers.
+fn starting_health(record: &TaskRecord, running: &RunningStatus) -> Health {
+    let is_first_start = running.first_start_timeout.is_some()
+        && record.status.state == TaskState::Starting
+        && record.status.restart_count() == 0;
+
+    match running.health {
+        Health::Unhealthy if is_first_start => Health::Starting,
+        health => health,
     }
 }
 
@@ -278,14 +291,16 @@ fn keep_running(record: &TaskRecord, input: &StepInput<'_>) -> Action {
                 Action::MarkUnhealthy
             }
             Phase::Running(running) => {
-                let reported_pid = record.status.container_status.as_ref().map(|status| status.pid);
-                let unchanged = reported_pid == Some(running.pid)
-                    && !record.status.has_exited()
+                let reported = record.status.container_status.as_ref();
+                let unchanged = reported.is_some_and(|status| {
+                    status.pid == running.pid
+                        && status.has_image_volume == container.has_image_volume
+                }) && !record.status.has_exited()
                     && record.status.port_status.ports == running.ports;
                 if unchanged {
                     Action::Wait
                 } else {
-                    // Another client restarted the container.
+                    // Another client restarted the container, or the slot took over its volume.
                     Action::Transition(Transition::started())
                 }
             }

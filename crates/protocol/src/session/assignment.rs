@@ -156,6 +156,8 @@ mod tests {
             existing_volumes: [].into(),
             awaits_volumes: false,
             slot_volumes: None,
+            image_volumes: None,
+            first_start_timeout: None,
             exclusive_data: [].into(),
             start_priority: Default::default(),
             is_job: false,

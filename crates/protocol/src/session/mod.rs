@@ -422,9 +422,15 @@ pub struct AssignedTask {
     /// no container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_volumes: bool,
-    /// Without it, the anonymous volumes of the task end with its container.
+    /// Set if the anonymous volumes of the task are data of its slot, which the cluster records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot_volumes: Option<Box<swarm_types::anonymous_volumes::SlotVolumes>>,
+    /// Set until the start if the node keeps the `VOLUME` of the image for the slot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_volumes: Option<Box<swarm_types::anonymous_volumes::ImageVolumeRules>>,
+    /// Replaces [`FIRST_START_TIMEOUT`](swarm_types::anonymous_volumes::FIRST_START_TIMEOUT).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_start_timeout: Option<std::time::Duration>,
     /// The task does not start while a stopping task writes one of these volumes or paths.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exclusive_data: BTreeSet<String>,

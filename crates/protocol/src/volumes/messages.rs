@@ -138,6 +138,9 @@ pub struct ListedVolume {
     /// Whether it has options of its driver.
     #[serde(default)]
     pub has_options: bool,
+    /// Whether a slot has written in it as the `VOLUME` of its image, and no longer runs on it.
+    #[serde(default)]
+    pub is_left: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -3,17 +3,36 @@
 //! For example, the image of `shop_db` declares `VOLUME /data`. Each container of slot 1 mounts a
 //! volume with a name like `shop_db.1.data-49f653fe` there. The node derives that name alone, so
 //! the next container finds the files even if no manager has heard of them yet.
+//!
+//! Without the label, only the node keeps the `VOLUME` of an image, by the [`ImageVolumeRules`].
 
 pub use crate::deploy::VolumesByTarget;
-use crate::{Labels, Mount, TaskSpec, claims::Storage, text_enum::text_enum};
+use crate::{
+    Labels, Mount, NodeId, TaskSpec, Timestamp, claims::Storage, is_default, text_enum::text_enum,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// Chooses the [`AnonymousOwner`].
 pub const ANONYMOUS_LABEL: &str = "swarm.volume.anonymous";
+
+/// The engine's label on a volume that a node keeps for a slot. A prune skips that volume.
+pub const KEPT_VOLUME_LABEL: &str = "swarm.volume.kept";
+/// Tells the operator what such a volume has: `SERVICE.SLOT:TARGET`.
+pub const KEPT_FOR_LABEL: &str = "swarm.volume.kept-for";
+
+/// A node keeps a written volume this long after its slot has left it, so that an operator who is
+/// away for some days can still get the files.
+pub const LEFT_VOLUME_LIFETIME: Duration = Duration::from_secs(LEFT_VOLUME_DAYS * 24 * 3600);
+pub const LEFT_VOLUME_DAYS: u64 = 7;
+
+/// No health check ends the first start on new data within this time. It is the default timeout of
+/// a deployment.
+pub const FIRST_START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Bounds the records that an image can cause for one slot. A further volume ends with its task.
 pub const VOLUMES_PER_SLOT_MAX: usize = 16;
@@ -45,6 +64,30 @@ pub struct SlotVolumes {
     pub recorded: VolumesByTarget,
     /// The targets whose volumes end with their task.
     pub disposable: BTreeSet<String>,
+}
+
+/// Tells a node how it keeps the volume of an image's `VOLUME` for a slot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageVolumeRules {
+    /// The targets whose volumes end with their task.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disposable: BTreeSet<String>,
+    /// The predecessor may keep running while the task starts, so the two must share no volume.
+    #[serde(skip_serializing_if = "is_default")]
+    pub starts_first: bool,
+    /// When the slot came to this node from another one, or zero. Earlier volumes are stale.
+    #[serde(skip_serializing_if = "is_default")]
+    pub arrived_at: Timestamp,
+}
+
+/// The node on which a slot has last used the volume of its image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageVolumeHome {
+    pub node: NodeId,
+    /// See [`ImageVolumeRules::arrived_at`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub arrived_at: Timestamp,
 }
 
 /// Returns the name of a slot's new volume. It must never change.

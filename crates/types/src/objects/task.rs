@@ -220,6 +220,8 @@ impl TaskStatus {
         let mut status = self.clone();
         if let Some(container) = &mut status.container_status {
             container.has_anonymous_volume = false;
+            container.has_image_volume = false;
+            container.first_start_seconds = 0;
             container.slot_volume_targets.clear();
             container.has_exited = false;
             container.healthy &= !self.is_restarting();
@@ -349,10 +351,18 @@ pub struct ContainerStatus {
     /// does not have this field.
     #[serde(rename = "Healthy", skip_serializing_if = "is_default")]
     pub healthy: bool,
-    /// Whether the running container has a volume that no successor gets, as for a `VOLUME` of its
-    /// image. The API omits this field.
+    /// Whether the running container has a volume that no successor on another node gets, as for a
+    /// `VOLUME` of its image. The API omits this field.
     #[serde(rename = "AnonymousVolume", skip_serializing_if = "is_default")]
     pub has_anonymous_volume: bool,
+    /// Whether the container runs on a volume that its node keeps for the slot, or has written in
+    /// one. The API omits this field.
+    #[serde(rename = "ImageVolume", skip_serializing_if = "is_default")]
+    pub has_image_volume: bool,
+    /// The time that a container on new data has to pass its health check. Zero for any other. The
+    /// API omits this field.
+    #[serde(rename = "FirstStartSeconds", skip_serializing_if = "is_default")]
+    pub first_start_seconds: u32,
     /// The targets of the anonymous volumes that the node has named after the slot. The API omits
     /// this field.
     #[serde(rename = "SlotVolumes", skip_serializing_if = "Vec::is_empty")]

@@ -1,7 +1,13 @@
 //! Lists the volumes of the node with their sizes. The engine's own measurement has no time limit,
 //! and in 20.10 includes all containers.
 
-use super::{directories::open_data, engine::Engine, scope::had_driver_options, staging::Staging};
+use super::{
+    directories::open_data,
+    engine::{Engine, EngineVolume},
+    image_volume::ImageVolumeRecord,
+    scope::had_driver_options,
+    staging::Staging,
+};
 use crate::{
     error::{Result, refused},
     tree::walk,
@@ -12,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 use swarm_protocol::volumes::ListedVolume;
+use swarm_types::volumes::is_generated_name;
 
 /// The volumes that are not measured by then have no size.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -38,6 +45,8 @@ pub(super) fn list_volumes(
     }
 
     let listed = volumes.into_iter().zip(sizes).map(|(volume, bytes)| ListedVolume {
+        // A volume that cannot be read is listed all the same.
+        is_left: is_left_by_slot(&volume).unwrap_or(false),
         is_staging: Staging::destination_of(&volume).is_some(),
         has_options: volume.options.as_ref().is_some_and(|options| !options.is_empty())
             || had_driver_options(&volume.labels()),
@@ -49,6 +58,17 @@ pub(super) fn list_volumes(
         bytes,
     });
     Ok(listed.collect())
+}
+
+fn is_left_by_slot(volume: &EngineVolume) -> Result<bool> {
+    if !volume.is_plain() || !is_generated_name(&volume.name) {
+        return Ok(false);
+    }
+
+    match ImageVolumeRecord::read(&volume.mountpoint)? {
+        Some(record) => Ok(record.kept_until(&volume.mountpoint)?.is_some()),
+        None => Ok(false),
+    }
 }
 
 /// Returns the bytes in all files. Fails at the deadline.

@@ -6,6 +6,7 @@ mod directories;
 mod engine;
 mod exchange;
 mod identity;
+mod image_volume;
 mod list;
 mod moves;
 mod project_survey;
@@ -24,6 +25,7 @@ pub use engine::{
 };
 pub use exchange::last_exchange_attempt;
 pub use identity::{CopyMarker, VolumeDirectory};
+pub use image_volume::{ImageVolumeRecord, Seed, SlotPath};
 pub use list::measure_volume;
 pub use receipt::last_sent_attempt;
 pub use scope::had_driver_options;

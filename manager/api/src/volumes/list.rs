@@ -239,6 +239,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
         bytes: size,
         is_staging,
         has_options: _,
+        is_left,
     } = volume;
 
     let record = state.volumes().named(&name);
@@ -264,6 +265,7 @@ fn describe(view: &View, node_id: NodeId, volume: ListedVolume) -> VolumeCopy {
         _ if copy.is_some_and(|copy| copy.replacement.is_some()) => "kept copy",
         Some(CopyState::Kept) => "kept copy",
         None if swarm_protocol::volumes::replaced_volume_origin(&name).is_some() => "kept copy",
+        None if is_left => "left behind",
         _ if volume_move.is_some_and(|volume_move| volume_move.source == node_id) => "moving",
         _ => copy.and_then(|copy| copy.problem()).unwrap_or_default(),
     };

@@ -11,12 +11,13 @@ use swarm_planner::{
     quorum::{PlannedDrain, forecast_drain},
     scheduler::{DrainOutcome, preview_drain, preview_reboot},
     specs::is_up_to_date,
-    volumes::{has_anonymous_data, volume_uses},
+    volumes::{has_anonymous_data, keeps_image_volumes, volume_uses},
 };
 use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     NodeId, ServiceSpec, TaskId,
     access::Right,
+    anonymous_volumes::LEFT_VOLUME_DAYS,
     claims::{CopyCondition, DataClaim, Storage, is_bind_path, is_host_path},
     limits::truncate_status_text,
     volumes::{DrainWarning, DrainWarningKind, VolumeUse, resolve_name, sticky_label},
@@ -285,8 +286,15 @@ fn describe_data(
         let is_scratch = owner.mode.is_job()
             || DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous);
         if !is_scratch && !loses_container && has_anonymous_data(state, task) {
-            let text =
-                format!("{name} loses the data in an anonymous volume that its image declares");
+            let service = task.service_id.and_then(|id| state.service(id));
+            let text = if service.is_some_and(|service| keeps_image_volumes(state, service)) {
+                format!(
+                    "{name} leaves behind the data in an anonymous volume that its image \
+                     declares, which the node keeps for {LEFT_VOLUME_DAYS} days"
+                )
+            } else {
+                format!("{name} loses the data in an anonymous volume that its image declares")
+            };
             warnings.push(DrainWarning {
                 kind: DrainWarningKind::AnonymousVolume,
                 name: String::new(),

@@ -460,6 +460,8 @@ fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask
         existing_volumes: swarm_planner::volumes::existing_volumes(state, task),
         awaits_volumes: swarm_planner::volumes::awaits_volumes(state, task),
         slot_volumes: swarm_planner::volumes::slot_volumes(state, task).map(Box::new),
+        image_volumes: swarm_planner::volumes::image_volume_rules(state, task).map(Box::new),
+        first_start_timeout: swarm_planner::volumes::first_start_timeout(state, task),
         exclusive_data: swarm_planner::volumes::exclusive_data(state, task),
         start_priority: super::start_priority::choose_start_priority(state, task),
         is_job: task.job_iteration.is_some(),

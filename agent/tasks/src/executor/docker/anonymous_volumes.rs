@@ -1,25 +1,21 @@
 //! Asks the engine which anonymous volumes a container will get, and whether they may end with it.
 
-use super::{
-    image_settings::read_image_settings,
-    images::familiar_reference,
-    restricted::images::{ImageSources, RestrictedImage},
-};
 use crate::executor::{ContainerConfig, ContainerId, CopyObservation, ExecutorError, LocalData};
 use std::path::Path;
-use swarm_engine::Engine;
+use swarm_engine::{Engine, models::ImageConfig};
 use swarm_types::volumes::is_generated_name;
 
 /// Returns the `VOLUME` paths of the image, except those that a sidecar gets from its primary.
 pub(super) async fn observe_image_volumes(
-    sources: ImageSources<'_>,
+    engine: &Engine,
     config: &ContainerConfig,
+    image: &ImageConfig,
 ) -> Result<Vec<String>, ExecutorError> {
-    let engine = sources.engine;
-    let mut targets = read_image_volumes(sources, config).await?;
+    let mut targets = image.volumes.clone().unwrap_or_default();
 
     if let Some(primary) = &config.primary
         && primary.sharing.volumes.is_some()
+        && !targets.is_empty()
     {
         let Some(inspected) = engine.inspect_container(&primary.name).optional().await? else {
             let what = format!("waiting for the container {}", primary.name);
@@ -33,39 +29,6 @@ pub(super) async fn observe_image_volumes(
     }
 
     Ok(targets)
-}
-
-/// Reads the image that the creation of the container will choose.
-async fn read_image_volumes(
-    sources: ImageSources<'_>,
-    config: &ContainerConfig,
-) -> Result<Vec<String>, ExecutorError> {
-    let engine = sources.engine;
-    let images = sources.images;
-    let reference = match &config.restriction {
-        Some(restriction) => {
-            RestrictedImage::new(sources, config, restriction)?.reference().await?
-        }
-        None => familiar_reference(&config.spec.image),
-    };
-
-    let probe = format!("{}.image", config.name);
-    let mut settings = read_image_settings(engine, &reference, &probe).await;
-    let is_missing = settings.as_ref().is_err_and(|error| error.is_not_found());
-    if is_missing
-        && config.restriction.is_none()
-        && let Some(copy) = images.reference_of_copy(&config.spec.image).await?
-    {
-        settings = read_image_settings(engine, &copy, &probe).await;
-    }
-
-    match settings {
-        Ok(image) => Ok(image.volumes.unwrap_or_default()),
-        Err(error) if error.is_not_found() => {
-            Err(ExecutorError::NoImage(format!("No such image: {reference}")))
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// A container that the engine cannot inspect must stay removable. Its volumes then stay.

@@ -106,7 +106,8 @@ pub(super) fn container(inspected: &ContainerInspectResponse) -> Option<Containe
     let volumes =
         mounts.filter_map(|mount| Some((mount.name.as_deref()?, mount.destination.as_deref()?)));
     let name = inspected.name.as_deref().unwrap_or_default();
-    Some(Container { id, phase, slot_volume_targets: find_slot_volume_targets(name, volumes) })
+    let slot_volume_targets = find_slot_volume_targets(name, volumes);
+    Some(Container { id, phase, slot_volume_targets, has_image_volume: false })
 }
 
 pub(super) fn parse_time(text: Option<&str>) -> Option<Timestamp> {
@@ -128,6 +129,7 @@ fn running_status(inspected: &ContainerInspectResponse, state: &ContainerState) 
         health,
         health_output,
         has_anonymous_volume: has_anonymous_volume(inspected),
+        first_start_timeout: super::first_start::find_open_timeout(inspected, state),
         pid: state.pid.unwrap_or_default(),
         ports,
     }
@@ -189,7 +191,7 @@ fn health(inspected: &ContainerInspectResponse, state: &ContainerState) -> Healt
     }
 }
 
-fn last_check(state: &ContainerState) -> Option<&HealthcheckResult> {
+pub(super) fn last_check(state: &ContainerState) -> Option<&HealthcheckResult> {
     state.health.as_ref()?.log.as_ref()?.last()
 }
 

@@ -4,7 +4,7 @@ use super::{images, quick_health};
 use crate::executor::{ContainerConfig, ExecutorError};
 use swarm_engine::{
     Engine, EngineError,
-    models::{ContainerCreateBody, ContainerCreateResponse},
+    models::{ContainerCreateBody, ContainerCreateResponse, ImageConfig},
 };
 use swarm_host::task_labels::LABEL_IMAGE;
 use swarm_types::ApiVersion;
@@ -15,12 +15,13 @@ pub(super) async fn create_from_image(
     api: ApiVersion,
     images: &images::ImagePuller,
     config: &ContainerConfig,
+    known_image: Option<&ImageConfig>,
     mut body: ContainerCreateBody,
 ) -> Result<Result<ContainerCreateResponse, EngineError>, ExecutorError> {
     let is_missing =
         |created: &Result<_, _>| created.as_ref().is_err_and(EngineError::is_not_found);
 
-    let request = quick_health::with_quick_health(engine, api, body.clone()).await;
+    let request = quick_health::with_quick_health(engine, api, known_image, body.clone()).await;
     let created = engine.create_container(&config.name, &request).await;
     if !is_missing(&created) || config.restriction.is_some() {
         return Ok(created);
@@ -31,7 +32,7 @@ pub(super) async fn create_from_image(
     };
     let reference = body.image.replace(copy).unwrap_or_default();
     body.labels.get_or_insert_default().insert(LABEL_IMAGE.to_owned(), reference);
-    let request = quick_health::with_quick_health(engine, api, body).await;
+    let request = quick_health::with_quick_health(engine, api, known_image, body).await;
     let from_copy = engine.create_container(&config.name, &request).await;
 
     // The first error names the image of the spec, and not the agent's copy.

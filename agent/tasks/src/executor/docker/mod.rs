@@ -9,10 +9,13 @@ mod anonymous_volumes;
 mod container_state;
 mod create_body;
 mod create_request;
+mod data_mounts;
 mod describe;
 mod events;
+mod first_start;
 mod frozen_health;
 mod image_settings;
+mod image_volumes;
 mod images;
 mod local_data;
 mod logs;
@@ -26,6 +29,7 @@ mod stop_origin;
 mod task_command;
 mod writable_mounts;
 
+pub use image_volumes::{LeftVolume, list_left_volumes};
 pub use images::PullMetrics;
 pub use mounts::files::TaskFiles;
 pub use restricted::{check_containers, check_parents, recheck_binds};
@@ -39,7 +43,7 @@ use super::{
     throttle::{LoadProbe, Throttle},
 };
 use crate::{images::Images, log_files::LogArchive, selinux::Selinux, task_sockets::TaskSockets};
-use anonymous_volumes::{may_remove_volumes, observe_image_volumes};
+use anonymous_volumes::may_remove_volumes;
 use create_request::{create_from_image, is_name_taken};
 use futures_util::{future::BoxFuture, stream::BoxStream};
 use mounts::{
@@ -48,7 +52,6 @@ use mounts::{
 use networks::driver_check::EngineDriver;
 use restricted::images::{ConfirmedImages, ImageSources, RestrictedImage};
 use std::{
-    borrow::Cow,
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -108,6 +111,8 @@ pub struct DockerExecutor {
     resolver_dir: PathBuf,
     selinux: Selinux,
     network_lock: tokio::sync::Mutex<()>,
+    /// A creation holds it for reading, so that no volume expires between its choice and its mount.
+    image_volume_lock: tokio::sync::RwLock<()>,
     live_restore: stop_origin::LiveRestore,
     job_journal: Option<JobJournal>,
     freeze_journal: Option<swarm_volumes::FreezeJournal>,
@@ -164,6 +169,7 @@ impl DockerExecutor {
             resolver_dir: resolver_dir.to_owned(),
             selinux: Selinux::of_host(),
             network_lock: tokio::sync::Mutex::default(),
+            image_volume_lock: tokio::sync::RwLock::default(),
             live_restore: stop_origin::LiveRestore::default(),
             job_journal: None,
             freeze_journal: None,
@@ -274,30 +280,18 @@ impl DockerExecutor {
         Ok((connection, setup))
     }
 
-    async fn with_slot_volumes<'a>(
-        &self,
-        config: &'a ContainerConfig,
-    ) -> Result<Cow<'a, ContainerConfig>, ExecutorError> {
-        if config.slot_volumes.is_none() {
-            return Ok(Cow::Borrowed(config));
-        }
-
-        let of_image = Box::pin(observe_image_volumes(self.image_sources(), config)).await?;
-        let mut named = config.clone();
-        named.name_anonymous_volumes(&of_image);
-        Ok(Cow::Owned(named))
-    }
-
     async fn create_container(&self, config: &ContainerConfig) -> Result<Container, ExecutorError> {
         // This comes first, so that the checks of a restricted task cover these volumes.
-        let config = &*self.with_slot_volumes(config).await?;
+        let _no_expiry = self.image_volume_lock.read().await;
+        let mounted = Box::pin(self.complete_mounts(config)).await?;
+        let config = &*mounted.config;
         let (connection, setup) = self.prepare_host(config).await?;
         let names = &setup.names;
 
         let mut body = create_body::create_body(config, &setup, connection.api)?;
-        body.labels
-            .get_or_insert_default()
-            .insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
+        let labels = body.labels.get_or_insert_default();
+        labels.insert(LABEL_CREATOR.to_owned(), creator_text(&self.driver.name, &config.name));
+        labels.extend(mounted.labels);
         restricted::restrict_body(self.image_sources(), config, &mut body).await?;
         self.log_limit.apply(&self.engine, connection, &mut body).await?;
 
@@ -318,7 +312,10 @@ impl DockerExecutor {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(files);
         }
 
-        match create_from_image(&self.engine, connection.api, &self.images, config, body).await? {
+        let image = mounted.image.as_ref();
+        match create_from_image(&self.engine, connection.api, &self.images, config, image, body)
+            .await?
+        {
             Ok(created) => {
                 for warning in &created.warnings {
                     tracing::warn!(
@@ -344,7 +341,12 @@ impl DockerExecutor {
                 let mounts =
                     config.spec.mounts.iter().map(|mount| (&*mount.source, &*mount.target));
                 let slot_volume_targets = find_slot_volume_targets(&config.name, mounts);
-                Ok(Container { id, phase: super::Phase::Created, slot_volume_targets })
+                Ok(Container {
+                    id,
+                    phase: super::Phase::Created,
+                    slot_volume_targets,
+                    has_image_volume: false,
+                })
             }
             Err(error) if is_name_taken(&error) => self.adopt(config, names, error).await,
             // The text alone could be the quote of an option.
@@ -565,7 +567,9 @@ impl Executor for DockerExecutor {
                 logs::stored::keep(&self.engine, id, archive).await;
             }
 
-            let anonymous_volumes = may_remove_volumes(&self.engine, &self.local_data, id).await;
+            let has_slot_data = image_volumes::record_removal(&self.engine, id).await;
+            let anonymous_volumes =
+                !has_slot_data && may_remove_volumes(&self.engine, &self.local_data, id).await;
             let removal = Removal { force: true, anonymous_volumes };
             let remove = || self.engine.remove_container(id.as_str(), removal).if_present();
             let mut removed = remove().await;
@@ -663,6 +667,7 @@ impl Executor for DockerExecutor {
                 return Ok(None);
             };
             mounts::service_account::restore_socket(self, &inspected, &mut container).await?;
+            container.has_image_volume = image_volumes::record_run(&self.engine, &inspected).await;
 
             if let super::Phase::Exited(exit) = &mut container.phase {
                 exit.stopped_by =

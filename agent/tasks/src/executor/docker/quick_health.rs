@@ -7,7 +7,7 @@
 
 use swarm_engine::{
     Engine,
-    models::{ContainerCreateBody, HealthConfig},
+    models::{ContainerCreateBody, HealthConfig, ImageConfig},
 };
 use swarm_types::{ApiVersion, Nanos};
 
@@ -23,23 +23,33 @@ const CHECKS_PER_START_PERIOD: Nanos = 40;
 pub(super) async fn with_quick_health(
     engine: &Engine,
     api: ApiVersion,
+    known_image: Option<&ImageConfig>,
     mut body: ContainerCreateBody,
 ) -> ContainerCreateBody {
     if api < START_INTERVAL_API {
         return body;
     }
 
-    // The creation of the container reports a missing image and a lost engine.
-    let image = engine.inspect_image(body.image.as_deref().unwrap_or_default()).await.ok();
-    // The containerd store shows an empty config for some images.
-    if let Some(image) = image
-        && image.os.as_ref().is_some_and(|os| !os.is_empty())
-    {
-        let of_image = image.config.and_then(|config| config.healthcheck).unwrap_or_default();
+    let of_image = match known_image {
+        Some(image) => Some(image.healthcheck.clone().unwrap_or_default()),
+        None => read_image_check(engine, body.image.as_deref().unwrap_or_default()).await,
+    };
+    if let Some(of_image) = of_image {
         let of_spec = body.healthcheck.clone().unwrap_or_default();
         body.healthcheck = plan_quick_checks(&of_spec, &of_image).or(body.healthcheck);
     }
     body
+}
+
+async fn read_image_check(engine: &Engine, reference: &str) -> Option<HealthConfig> {
+    // The creation of the container reports a missing image and a lost engine.
+    let image = engine.inspect_image(reference).await.ok()?;
+    // The containerd store shows an empty config for some images.
+    if image.os.as_ref().is_none_or(String::is_empty) {
+        return None;
+    }
+
+    Some(image.config.and_then(|config| config.healthcheck).unwrap_or_default())
 }
 
 /// Returns `None` if the settings stay. The engine takes each field that the spec leaves empty from

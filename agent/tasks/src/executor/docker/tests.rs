@@ -104,6 +104,7 @@ async fn a_restored_socket_counts_for_the_stack_of_its_task() {
         id: ContainerId::new("c0ffee"),
         phase: crate::executor::Phase::Created,
         slot_volume_targets: Vec::new(),
+        has_image_volume: false,
     };
 
     mounts::service_account::restore_socket(&executor, &inspected, &mut container).await.unwrap();

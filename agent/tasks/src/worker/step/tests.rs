@@ -37,6 +37,7 @@ fn present(phase: Phase) -> Observation {
         id: ContainerId::new("c0ffee"),
         phase,
         slot_volume_targets: Vec::new(),
+        has_image_volume: false,
     })
 }
 
@@ -84,6 +85,24 @@ fn fails(kind: CauseKind, text: &str) -> Action {
 
 fn exit_kind(code: i64, detail: &str) -> CauseKind {
     CauseKind::Exit { code, detail: detail.into() }
+}
+
+#[test]
+fn a_failed_check_ends_a_first_start_on_new_data_only_after_its_timeout() {
+    for (state, first_start_timeout, expected) in [
+        (TaskState::Starting, Some(Duration::from_secs(600)), Action::Wait),
+        (TaskState::Starting, None, Action::MarkUnhealthy),
+        (TaskState::Running, Some(Duration::from_secs(600)), Action::MarkUnhealthy),
+    ] {
+        let health = Health::Unhealthy;
+        let status =
+            RunningStatus { health, pid: 7, first_start_timeout, ..RunningStatus::default() };
+        let observed = present(Phase::Running(status));
+
+        let action = step(&record(state), &input(TaskGoal::Running, &observed));
+
+        assert_eq!(action, expected, "{state} {first_start_timeout:?}");
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ pub(crate) mod claims;
 pub(crate) mod drain_preview;
 pub(crate) mod filters;
 mod full_disk;
+mod image_volumes;
 pub(crate) mod placement_preview;
 mod rank;
 mod shortage;
@@ -201,11 +202,12 @@ fn place_tasks(
     pass: &mut PlanningPass<'_>,
     service: ServiceId,
     template: &Template,
-    tasks: Group,
+    mut tasks: Group,
     placement_failures: &mut Vec<PlacementFailure>,
 ) {
     let request = PlacementRequest::of(pass.state, service, template);
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
+    image_volumes::inherit_homes(pass, service, &mut tasks);
 
     let has_volumes = !slot_data(pass.state, template.spec.id, 1).is_empty()
         || pass.state.service(service).is_some_and(|stored| has_slot_volumes(pass.state, stored))
@@ -248,7 +250,8 @@ fn place_tasks(
         }
     }
 
-    let mut free = VecDeque::from(free);
+    let mut free =
+        VecDeque::from(image_volumes::place_at_homes(pass, &request, free, &mut reasons));
     if !free.is_empty() {
         // A low rank does not suffice, because a spread preference ranks only the nodes of one
         // group.

@@ -173,7 +173,7 @@ fn awaits_predecessor(
 
 /// Whether the node can run the task once its predecessor and all stopping tasks have ended. A node
 /// that has lost its session may return, and a full disk is no reason to leave data behind.
-fn will_fit(
+pub(super) fn will_fit(
     pass: &mut PlanningPass<'_>,
     request: &PlacementRequest<'_>,
     task: &Task,

@@ -37,6 +37,7 @@ pub(crate) mod binding;
 pub(crate) mod commands;
 pub(crate) mod conditions;
 mod contents;
+pub(crate) mod image_volumes;
 pub(crate) mod members;
 pub(crate) mod missing_data;
 pub(crate) mod mount_plan;
@@ -63,6 +64,7 @@ pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
     unsettled_copies, withdraw_blank_reports,
 };
+pub use image_volumes::{first_start_timeout, image_volume_rules, keeps_image_volumes};
 pub use members::has_backup_name;
 pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
 pub use mount_plan::Concurrency;

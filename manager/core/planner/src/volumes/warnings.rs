@@ -5,6 +5,7 @@
 
 use super::{
     conditions::explain_departure,
+    image_volumes::warn_of_image_volume,
     mount_plan::DataPlacement,
     mounts::{
         accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims,
@@ -22,7 +23,7 @@ use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec, UpdateOrder,
     autoscale::AutoscalePolicy,
-    claims::{DISPOSABLE_LABEL, DataClaim, Storage, is_host_path},
+    claims::{DataClaim, Storage, is_host_path},
     volumes::{STICKY_LABEL, resolve_name, sticky_label, writers_label},
 };
 
@@ -188,10 +189,7 @@ pub(crate) fn replacement_warnings(records: &VolumeRecords<'_>, service: &Servic
     if DataClaim::of_spec(spec).all(|claim| claim.storage != Storage::Anonymous)
         && outdated().any(|task| has_anonymous_data(state, task))
     {
-        warnings.push(format!(
-            "the new tasks start without the data in an anonymous volume: \
-             mount a named volume there, or list the path in the label {DISPOSABLE_LABEL}"
-        ));
+        warnings.extend(warn_of_image_volume(state, service));
     }
 
     let configs = [("an update", &spec.update_config), ("a rollback", &spec.rollback_config)];

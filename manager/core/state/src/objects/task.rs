@@ -59,6 +59,10 @@ pub struct Task {
     /// Read it with [`Task::late_failures`].
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
     pub(super) late_failures: ThinVec<Timestamp>,
+    /// Where the earlier tasks of the slot have left the volume of their image. The scheduler
+    /// prefers that node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_volume_home: Option<Box<swarm_types::anonymous_volumes::ImageVolumeHome>>,
     /// Whether the task has given up its slot: it has a successor, or the planner stopped it. An
     /// ended task without this flag keeps its slot, because the restart policy allows no
     /// replacement.
@@ -198,6 +202,7 @@ impl Task {
             running_since: None,
             crash_times: None,
             late_failures: ThinVec::new(),
+            image_volume_home: None,
             claim_rank: 0,
             has_stale_claim: false,
             health_times: None,

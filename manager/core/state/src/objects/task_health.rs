@@ -8,6 +8,7 @@
 //! - It is not available, and [`Task::is_running`] is false, as during a restart in place.
 //! - It is a *fallback*: it gets connections only while no task of its service is in service.
 //! - If its check fails for [`UNHEALTHY_GRACE`], that fails each verdict and becomes a problem.
+//!   A first start on new data has the timeout of a deployment instead.
 
 use super::task::Task;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,15 @@ impl Task {
         }
 
         let failed_at = self.health_times.as_ref()?.changed_at;
-        Some(failed_at.max(not_before).after(UNHEALTHY_GRACE))
+
+        // A rollback would stop the first start on new data.
+        let grace = match &self.status.container_status {
+            Some(container) if self.awaits_first_pass() => {
+                UNHEALTHY_GRACE.max(Duration::from_secs(container.first_start_seconds.into()))
+            }
+            _ => UNHEALTHY_GRACE,
+        };
+        Some(failed_at.max(not_before).after(grace))
     }
 
     /// Whether [`Self::unhealthy_deadline`] has passed.

@@ -17,6 +17,8 @@ fn config(spec: ContainerSpec) -> ContainerConfig {
         primary: None,
         stack: None,
         slot_volumes: None,
+        image_volumes: None,
+        first_start_timeout: std::time::Duration::ZERO,
         host_settings: Default::default(),
         restriction: None,
         start_priority: Default::default(),

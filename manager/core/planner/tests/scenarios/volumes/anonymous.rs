@@ -3,7 +3,9 @@
 use super::*;
 use swarm_planner::{
     backups::Coverage,
-    volumes::{has_anonymous_data, slot_holders, slot_volumes, take_over_volumes},
+    volumes::{
+        has_anonymous_data, image_volume_rules, slot_holders, slot_volumes, take_over_volumes,
+    },
 };
 use swarm_state::Cluster;
 use swarm_types::{
@@ -177,4 +179,64 @@ fn a_node_cannot_claim_the_volume_of_another_service() {
     take_over(&mut world, "thief.1", "bank_data");
 
     assert_eq!(assigned_volume(&world, "thief.1"), None);
+}
+
+/// Reports that the task of the slot uses a volume that its node keeps without a label.
+fn report_image_volume(world: &mut World, slot: &str, has_crashed: bool) {
+    let task = world.newest(slot);
+    let mut status = task.status.clone();
+    status.container_status.get_or_insert_default().has_image_volume = true;
+    if has_crashed {
+        status.state = TaskState::Failed;
+    }
+
+    world.record_reports(task.node_id.expect("it runs"), &[(task.id, status)]);
+}
+
+#[test]
+fn a_slot_stays_with_the_volume_of_its_image_through_crashes() {
+    let mut world = upgraded_world().service("db", 1).settled();
+    let home = location(&mut world, "db.1");
+
+    for _ in 0..8 {
+        report_image_volume(&mut world, "db.1", true);
+        world.settle_for(10);
+
+        assert_eq!(location(&mut world, "db.1"), home);
+    }
+}
+
+#[test]
+fn an_update_waits_for_the_port_on_the_node_of_the_image_volume() {
+    let mut world = upgraded_world().service_with("db", 1, host_port(80)).settled();
+    let old = world.newest("db.1");
+    report_image_volume(&mut world, "db.1", false);
+
+    world.image("db", "db:2");
+    world.settle_for(30);
+
+    let new = world.newest("db.1");
+    assert_ne!(new.id, old.id);
+    assert_eq!((new.node_id, new.status.state), (old.node_id, TaskState::Running));
+}
+
+#[test]
+fn the_volume_of_an_image_pins_nothing_and_is_stale_when_its_slot_returns() {
+    let mut world = upgraded_world().service("db", 1).settled();
+    let first = location(&mut world, "db.1");
+    report_image_volume(&mut world, "db.1", false);
+    world.drain(&first);
+    world.settle_for(10);
+    assert_ne!(location(&mut world, "db.1"), first);
+    report_image_volume(&mut world, "db.1", false);
+
+    world.activate(&first);
+    world.update("db", constrain(&[&format!("node.hostname=={first}")]));
+    world.settle_for(30);
+
+    assert_eq!(location(&mut world, "db.1"), first);
+    let mut returned = swarm_state::Task::clone(&world.newest("db.1"));
+    returned.status.state = TaskState::Assigned;
+    let rules = image_volume_rules(&world.state, &returned).expect("the node keeps the volume");
+    assert_eq!(rules.arrived_at, returned.created_at);
 }

@@ -1,0 +1,139 @@
+//! Brings a slot back to the node that keeps the volume of its image's `VOLUME`.
+//!
+//! For example, `db.1` has written in such a volume on n1, and crashes. Its next task goes to n1,
+//! although n2 has fewer tasks, and also after the sixth crash. The volume pins nothing: if n1 is
+//! down, is drained or cannot start the task, the scheduler chooses another node.
+
+use super::{
+    ASSIGNED, Group, assign, failing_nodes, filters::PlacementRequest, keep_pending,
+    volumes::will_fit, wait_reason::WaitReason,
+};
+use crate::{
+    orchestrator::UpdateSettings,
+    planning_pass::PlanningPass,
+    predicates::{is_live, is_on_node},
+    sidecars::sidecars_of,
+    slots::SlotKey,
+    volumes::image_volumes::{arrival_time, keeps_image_volumes},
+};
+use std::{collections::BTreeMap, sync::Arc};
+use swarm_state::{State, Task};
+use swarm_types::{ServiceId, anonymous_volumes::ImageVolumeHome};
+
+/// Hands the home of each slot on to its new task, because the task history is limited.
+pub(super) fn inherit_homes(pass: &mut PlanningPass<'_>, service: ServiceId, tasks: &mut Group) {
+    for (key, task) in tasks {
+        let home = find_home(pass.state, &pass.tasks(service, *key), task);
+        if home.is_none() || home.as_ref() == task.image_volume_home.as_deref() {
+            continue;
+        }
+
+        let home = home.map(Box::new);
+        pass.edit(service, *key, task.id, |task| task.image_volume_home.clone_from(&home));
+        Arc::make_mut(task).image_volume_home = home;
+    }
+}
+
+fn find_home(state: &State, slot: &[Arc<Task>], new: &Task) -> Option<ImageVolumeHome> {
+    // A sidecar follows its primary, and a global task has no choice.
+    if slot.len() < 2 || new.slot == 0 || new.primary().is_some() {
+        return None;
+    }
+
+    // With start-first, an old task outlives its failed successor.
+    let mut earlier = Vec::from_iter(slot.iter().filter(|task| task.id != new.id));
+    if UpdateSettings::of(state.service(new.service_id?)?).start_first {
+        earlier.sort_by_key(|task| (is_live(task), task.updated_at));
+    }
+
+    for task in earlier.into_iter().rev() {
+        if let Some(node) = task.node_id
+            && uses_image_volume(state, task)
+        {
+            return Some(ImageVolumeHome { node, arrived_at: arrival_time(task) });
+        }
+        if let Some(home) = &task.image_volume_home {
+            return Some(**home);
+        }
+    }
+
+    None
+}
+
+/// Whether the task or one of its sidecars runs on a kept volume, or has written in one.
+fn uses_image_volume(state: &State, task: &Task) -> bool {
+    let is_reported = |task: &Task| {
+        task.status.container_status.as_ref().is_some_and(|status| status.has_image_volume)
+    };
+    if is_reported(task) {
+        return true;
+    }
+
+    let (Some(service), Some(node)) = (task.service_id, task.node_id) else { return false };
+    let has_sidecars = sidecars_of(state, service).next().is_some();
+    has_sidecars
+        && state
+            .tasks_of_node(node)
+            .any(|sidecar| sidecar.primary() == Some(task.id) && is_reported(sidecar))
+}
+
+/// Places the tasks whose home can run them, or lets them wait for their predecessor there. Returns
+/// the others.
+pub(super) fn place_at_homes(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    tasks: Group,
+    reasons: &mut BTreeMap<String, usize>,
+) -> Group {
+    let service = request.service;
+    let state = pass.state;
+    let has_homes = tasks.iter().any(|(_, task)| task.image_volume_home.is_some());
+    if !has_homes || !state.service(service).is_some_and(|own| keeps_image_volumes(state, own)) {
+        return tasks;
+    }
+
+    let failing = failing_nodes(pass, service, request.template.spec.id);
+    let accepting = request.accepting_full_disk();
+    let mut others = Group::new();
+    for (key, task) in tasks {
+        let Some(node) = task.image_volume_home.as_ref().map(|home| home.node) else {
+            others.push((key, task));
+            continue;
+        };
+
+        let is_unfit = failing.contains(&node) && !has_last_task_used_volume(pass, key, &task);
+        if is_unfit || starts_beside_predecessor(pass, key, &task) {
+            others.push((key, task));
+        } else if let Ok(generic) = accepting.check(node, pass.loads) {
+            assign(pass, service, key, task.id, (node, generic), ASSIGNED);
+        } else if will_fit(pass, request, &task, node) {
+            let host = pass.state.hostname(node);
+            let text = format!("the volume of the image is on node {host}, which is not free yet");
+            keep_pending(pass, service, key, &task, &WaitReason::volume(None, text), reasons);
+        } else {
+            others.push((key, task));
+        }
+    }
+
+    others
+}
+
+/// A crash on written data says nothing against the node. A task that is rejected, or that fails
+/// without a write, may fare better on another one.
+fn has_last_task_used_volume(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
+    let Some(service) = new.service_id else { return false };
+
+    let slot = pass.tasks(service, key);
+    let last = slot.iter().rfind(|task| task.id != new.id && task.node_id.is_some());
+    last.is_some_and(|task| uses_image_volume(pass.state, task))
+}
+
+/// With start-first, the task gets a new volume on any node.
+fn starts_beside_predecessor(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
+    let Some(service) = new.service_id else { return false };
+
+    let keeps_running = |task: &Arc<Task>| {
+        is_live(task) && is_on_node(task) && new.handover_source() != Some(task.id)
+    };
+    pass.tasks(service, key).iter().any(keeps_running)
+}
