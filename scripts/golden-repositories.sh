@@ -34,16 +34,14 @@ list_tree() { python3 tests/testkit/src/scripts/list_tree.py "$1"; }
 # usage: set_xattr FILE NAME HEXADECIMAL_VALUE
 set_xattr() { python3 -c 'import os, sys; os.setxattr(sys.argv[1], sys.argv[2], bytes.fromhex(sys.argv[3]))' "$@"; }
 
-# usage: back_up RUN. Names the contents after the repositories, without their ids.
-back_up() {
+# usage: list_contents RUN. Names the contents after the repositories, without their ids.
+list_contents() {
 	list_tree "$(volume_path files)" >"$out/contents/files.$1"
 	list_tree "$(volume_path remapped)" >"$out/contents/remapped.$1"
 	list_tree "$site" >"$out/contents/mnt_site.$1"
 	list_tree "$site.conf" >"$out/contents/mnt_site_conf.$1"
 	cp "$(volume_path rows)/table" "$out/contents/rows.$1"
 	on_worker docker exec "$(on_worker docker ps --quiet --filter name=archiver)" tar -c -C /archived . >"$out/contents/archived.$1"
-
-	on_manager swarm backup run --quiet state images files remapped rows archived /mnt/site /mnt/site.conf
 }
 
 on_manager swarm init --advertise-addr "$(address h1)" --availability drain >/dev/null
@@ -112,14 +110,16 @@ chown 100999:100070 "$remapped/file"
 echo 'first row' >"$(volume_path rows)/table"
 echo 'first row' >"$(volume_path archived)/table"
 
-on_manager swarm backup enable "file://$scratch/target" --key-file "$out/key" --schedule '0 0 29 2 *'
-back_up 1
+list_contents 1
+# The images of the worker may make the backup incomplete. The state is saved last.
+on_manager swarm backup enable "file://$scratch/target" --key-file "$out/key" --schedule '0 0 29 2 *' | grep '^state: saved'
 
 rm "$(volume_path files)/only-in-first-run"
 seq 40001 40100 >>"$(volume_path files)/numbers"
 echo 'second row' | tee -a "$(volume_path rows)/table" >>"$(volume_path archived)/table"
 echo 'only in the second run' | on_manager swarm config create banner - >/dev/null
-back_up 2
+list_contents 2
+on_manager swarm backup run --quiet state images files remapped rows archived /mnt/site /mnt/site.conf
 
 on_manager swarm backup verify --quiet
 on_manager swarm version >"$out/version"

@@ -189,7 +189,8 @@ get swarm | jq '.Spec | .TaskDefaults.LogDriver = {Name: "json-file", Options: {
 	curl -fsS --unix-socket "$hosts/h1/run/swarm.sock" -H 'Content-Type: application/json' -d @- \
 		"http://localhost/swarm/update?version=$(get swarm | jq .Version.Index)"
 
-swarm backup enable "file://$scratch/backups" --key-file "$scratch/backup.key"
+# The first backup is incomplete, because no label names the bind /srv.
+swarm backup enable "file://$scratch/backups" --key-file "$scratch/backup.key" | grep 'are enabled'
 swarm backup run --quiet state rows
 swarm volume restore --as restored rows
 swarm backup disable

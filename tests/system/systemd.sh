@@ -58,8 +58,7 @@ check_volume_backup() {
 	inside sh -ec 'mkdir /mnt/backups && mount -t tmpfs backups /mnt/backups
 		swarm service create --name db --no-resolve-image --mount src=rows,dst=/www --mount type=bind,src=/busybox,dst=/bin/sh,ro --init \
 			--label "swarm.backup.dump=/www:/busybox seq 999999; until [ -e /proceed ]; do /busybox sleep 1; done" web
-		swarm backup enable file:///mnt/backups --key-file /root/backup.key
-		swarm backup run --detach rows' >/dev/null
+		swarm backup enable file:///mnt/backups --key-file /root/backup.key --detach' >/dev/null
 	expect "both processes of a backup run in scopes with a low weight" inside sh -c '[ "$(for pid in $(pidof swarm-backup); do
 		systemctl show --value --property CPUWeight "$(ps -o unit:99= "$pid")"; done | xargs)" = "10 10" ]'
 	inside docker --host unix:///run/swarm/swarm.sock exec db.1 /busybox touch /proceed

@@ -19,13 +19,19 @@ use swarm_types::backups::status::{
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args, Debug)]
-pub(super) struct RunArgs {
+pub(super) struct WaitFlags {
     /// Exit immediately instead of waiting for the run to end
     #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     /// Suppress progress output
     #[arg(short = 'q', long, boolean_flag())]
     quiet: Option<bool>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(super) struct RunArgs {
+    #[command(flatten)]
+    wait: WaitFlags,
     /// Select only the data of this stack
     #[arg(long, value_name = "string")]
     stack: Option<String>,
@@ -41,11 +47,21 @@ pub(super) async fn start(path: &str, args: &RunArgs, cli: &Cli) -> CliResult {
         node: None,
     };
     let StartedBackupRun { id } = cli.api.post(path, &selection).await?;
-    if args.detach.unwrap_or_default() {
+    report_run(id, &selection, &args.wait, cli).await
+}
+
+/// Follows the run to its end, and fails unless it has saved or verified all of the `selection`.
+pub(super) async fn report_run(
+    id: BackupRunId,
+    selection: &BackupSelection,
+    flags: &WaitFlags,
+    cli: &Cli,
+) -> CliResult {
+    if flags.detach.unwrap_or_default() {
         return print_line(id.as_str());
     }
 
-    let run = follow_run(id, args.quiet.unwrap_or_default(), cli).await?;
+    let run = follow_run(id, flags.quiet.unwrap_or_default(), cli).await?;
     run.warnings.iter().for_each(|warning| warn(&format!("WARNING: {warning}")));
 
     let is_selected = |stack: &str| selection.stack.is_empty() || selection.stack == stack;

@@ -2,6 +2,7 @@
 
 use super::key_file::{ensure_key_file, read_key};
 use super::list::warn_of_deleted_data;
+use super::runs::{WaitFlags, report_run};
 use super::target::resolve_target;
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, values};
@@ -9,8 +10,11 @@ use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
 use crate::times::to_seconds_text;
 use swarm_client::paths;
+use swarm_types::Severity;
 use swarm_types::backups::policy::Retention;
-use swarm_types::backups::status::{BackupEnableRequest, BackupListing, BackupSettingsStatus};
+use swarm_types::backups::status::{
+    BackupEnableRequest, BackupEnableResponse, BackupListing, BackupSelection, BackupSettingsStatus,
+};
 
 #[derive(clap::Args, Debug)]
 pub(super) struct EnableArgs {
@@ -35,6 +39,8 @@ pub(super) struct EnableArgs {
     /// Time zone of the schedule and the retention (default "UTC")
     #[arg(long, value_name = "string")]
     timezone: Option<String>,
+    #[command(flatten)]
+    wait: WaitFlags,
     #[arg(hide = true)]
     args: Vec<String>,
 }
@@ -70,7 +76,7 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
         force,
         take_over: args.take_over.unwrap_or_default(),
     };
-    let response: CliResult<BackupSettingsStatus> =
+    let response: CliResult<BackupEnableResponse> =
         cli.api.post(paths::ENABLE_BACKUPS, &request).await;
     if is_new_key && response.is_err() {
         warn(&format!(
@@ -78,7 +84,8 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
              this file uses it."
         ));
     }
-    let BackupSettingsStatus { url, next_run_at, deleted_data, .. } = response?;
+    let BackupEnableResponse { settings, run_id, unproven_managers } = response?;
+    let BackupSettingsStatus { url, next_run_at, deleted_data, .. } = settings;
 
     if is_new_key {
         print_line(&format!(
@@ -92,11 +99,24 @@ pub(super) async fn enable(args: &EnableArgs, invocation: &Invocation, cli: &Cli
              Repeat the command with lasting ones.",
         );
     }
-    warn_of_deleted_data(deleted_data);
 
-    let next =
-        next_run_at.map(|time| format!(" The next one starts at {}.", to_seconds_text(time)));
-    print_line(&format!("Backups to {url} are enabled.{}", next.unwrap_or_default()))
+    // These faults endanger later backups, so the first one still runs.
+    let mut faults = Vec::from_iter(unproven_managers.into_iter().map(CliError::new));
+    match deleted_data {
+        Some(finding) if finding.severity == Severity::Error => {
+            faults.push(CliError::new(format!("{}. {}.", finding.message, finding.advice)));
+        }
+        other => warn_of_deleted_data(other),
+    }
+
+    let next = next_run_at
+        .map(|time| format!(" The next scheduled one starts at {}.", to_seconds_text(time)));
+    print_line(&format!("Backups to {url} are enabled.{}", next.unwrap_or_default()))?;
+
+    if let Some(id) = run_id {
+        faults.extend(report_run(id, &BackupSelection::default(), &args.wait, cli).await.err());
+    }
+    CliError::join(faults)
 }
 
 pub(super) async fn disable(cli: &Cli) -> CliResult {

@@ -27,7 +27,12 @@ const AWS_CREDENTIALS: &str =
     "[garage]\naws_access_key_id = id\naws_secret_access_key = se=cret\naws_session_token = token";
 
 fn start_daemon() -> FakeDaemon {
-    FakeDaemon::new(|request| {
+    start_daemon_with("RunID", Value::Null)
+}
+
+/// The response to `backup enable` has this field.
+fn start_daemon_with(field: &'static str, value: Value) -> FakeDaemon {
+    FakeDaemon::new(move |request| {
         let id = "a".repeat(25);
         let step = |name, state, error| {
             json!({"Kind": "volume", "Name": name, "Node": "h2", "NodeID": id, "Stack": "", "State": state, "Error": error,
@@ -37,7 +42,7 @@ fn start_daemon() -> FakeDaemon {
         let body = match request.route.as_str() {
             "GET /swarm/backups" => json!({"Sources": []}),
             "POST /swarm/backups/enable" => {
-                json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "MinAge": 0, "NextRunAt": TIME})
+                json!({"URL": "s3://b", "Schedule": "", "Timezone": "", "Keep": "last=1", "MinAge": 0, "NextRunAt": TIME, field: value})
             }
             "POST /swarm/backups/run" => json!({"ID": id}),
             _ => {
@@ -144,6 +149,25 @@ fn one_failed_source_fails_the_run() {
             ..CliOutput::failed(1, "the backup of files on h2 failed: the disk is full")
         }
     );
+}
+
+#[test]
+fn enable_shows_the_key_and_then_fails_with_each_fault() {
+    let expiry = swarm_types::Finding::error("backup-versions", "a rule deletes backups", "Fix it");
+    for (field, value, error) in [
+        ("RunID", json!("a".repeat(25)), "the backup of files on h2 failed"),
+        ("UnprovenManagers", json!(["manager h3 is down"]), "manager h3 is down"),
+        ("DeletedData", json!(expiry), "a rule deletes backups"),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        let daemon = start_daemon_with(field, value);
+        let mut command = daemon.command("backup enable file:///mnt --key-file key");
+
+        let run = CliOutput::from_process(&command.current_dir(home.path()).output().unwrap());
+
+        assert!(run.out.starts_with("Wrote the key to key."), "{run:?}");
+        assert!(run.code == 1 && run.err.contains(error), "{run:?}");
+    }
 }
 
 #[test]

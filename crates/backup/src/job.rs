@@ -5,6 +5,7 @@ use crate::{
     node::{Streams, run_transfer},
     repository::OpenRepository,
     server::{ProgressReporter, forget_snapshots, serve_node, verify_repository},
+    store::{place_marker, remove_marker},
 };
 use std::{os::unix::net::UnixStream, thread};
 use swarm_backup_job::{Job, Operation, Report};
@@ -27,6 +28,13 @@ pub(crate) fn run_job(
     let open = || OpenRepository::open(&location);
     match *operation {
         Operation::Prepare => OpenRepository::prepare(&location)?,
+        Operation::PlaceMarker(marker) => {
+            place_marker(OpenRepository::connect(&location)?.writable_store()?, marker)?
+        }
+        Operation::ProbeBesideMarker(marker) => OpenRepository::probe(&location, marker)?,
+        Operation::RemoveMarker(marker) => {
+            remove_marker(OpenRepository::connect(&location)?.writable_store()?, marker)?
+        }
         Operation::Serve(access) => {
             outcome.snapshots.push(serve_node(&location, &access, peer, report)?)
         }

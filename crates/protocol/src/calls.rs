@@ -17,7 +17,9 @@ use crate::{
     DiagnoseRequest, EndpointsRemoved, FindNetworkRequest, FindNetworkResponse, IssueRequest,
     IssueResponse, LeaderMessage, LeaderResponse, LogSubscriptionRelay, ManagerAddresses,
     ManagerStatus, MemberStatus, RaftJoinRequest, ReadIndexRequest, RenewExpiredRequest,
-    RenewRequest, RenewResponse, UnlockRequest, declare_calls,
+    RenewRequest, RenewResponse, UnlockRequest,
+    backups::TargetProbe,
+    declare_calls,
     history::{HistoryMarks, ManagerHistory},
     images::{
         CredentialsRequest, FindImageRequest, FindImageResponse, ImageGrant, ImageName,
@@ -112,6 +114,9 @@ declare_calls! {
 
     /// The receiver reports a remote access as an event.
     ShareAccessRecord: POST "/access-record", Msgpack(AccessRecord) => Msgpack(());
+
+    /// Returns why the receiver could not take backups to the target as a leader.
+    ProbeBackupTarget: POST "/backups/probe", Msgpack(TargetProbe) => Msgpack(Result<(), String>);
 }
 
 // From a manager to the nodes that have their session with the receiving manager.

@@ -19,6 +19,7 @@
 //! `questions.rs` has the questions to nodes, `volumes/` the messages of a volume stream, and
 //! `error.rs` the error codes.
 
+pub mod backups;
 pub mod ca;
 pub mod call;
 mod caller;

@@ -137,10 +137,10 @@ declare_endpoints! {
     /// and no credentials.
     /// - `name`: Selects the sources with this name, and lists all their snapshots.
     endpoint("GET", "/swarm/backups", "backup.list", Right::Read, Read(backups::list)) => list_backups() -> 200 BackupListing;
-    /// Enable the backups, or change their settings. A target that the leader cannot write or open
-    /// gets status 502.
+    /// Enable the backups and start the first one, or change their settings. A target that a manager
+    /// cannot write or open gets status 502.
     endpoint("POST", "/swarm/backups/enable", "backup.enable", Cluster, Write(|c, r| backups::settings::enable(c, r).boxed()))
-        => enable_backups(BackupEnableRequest) -> 200 BackupSettingsStatus;
+        => enable_backups(BackupEnableRequest) -> 200 BackupEnableResponse;
     /// Stop the backups and their active runs. The existing ones can still be verified and
     /// restored.
     endpoint("POST", "/swarm/backups/disable", "backup.disable", Cluster, Write(|c, r| backups::settings::disable(c, r).boxed()))

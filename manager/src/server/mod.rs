@@ -111,6 +111,7 @@ fn table(handlers: &Handlers) -> Vec<Route> {
         call(calls::ListRegistryCredentials, Node, stream_routes::all_credentials, streams),
         call(calls::SelectNeededImages, Node, stream_routes::needed_images, streams),
         call(calls::ShareAccessRecord, ManagerOnly, stream_routes::receive_record, streams),
+        call(calls::ProbeBackupTarget, ManagerOnly, stream_routes::probe_backup_target, streams),
         call(calls::LeaveCluster, Node, dispatcher_routes::leave, dispatcher),
         call(calls::ReportToLeader, ManagerOnly, dispatcher_routes::leader_message, dispatcher),
         call(calls::HasLeader, ManagerOnly, dispatcher_routes::has_leader, dispatcher),

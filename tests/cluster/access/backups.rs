@@ -112,11 +112,12 @@ fn set_up_stack<'a>(cluster: &'a Cluster, stack: &'a str) -> Result<User<'a>> {
     User::deployer(cluster, stack)
 }
 
-/// The schedule starts no run during the checks.
+/// The schedule starts no run during the checks. The services of other checks may make the first
+/// backup incomplete.
 fn enable_backups(cluster: &Cluster) -> Result<()> {
     admin(
         cluster,
-        "swarm backup enable file://$PWD/backups --key-file backups.key --schedule '0 0 29 2 *'",
+        "swarm backup enable file://$PWD/backups --key-file backups.key --schedule '0 0 29 2 *' | grep 'are enabled'",
     )
     .map(drop)
 }

@@ -37,8 +37,7 @@ fn set_up() -> Result<ClusterWithBucket> {
         swarm service create --name db --no-resolve-image --sticky-volumes --constraint node.labels.disk==ssd --stop-signal KILL \
             --label swarm.backup.max-freeze=60s --mount src=rows,dst=/data {BUSYBOX} sleep infinity
         swarm service exec db sh -c 'echo first >/data/table'
-        swarm backup enable s3://bucket/prod --key-file prod.key --keep last=100
-        swarm backup run"
+        swarm backup enable s3://bucket/prod --key-file prod.key --keep last=100"
     );
     site.shell(1, &script)?.ok()?;
     Ok(site)
@@ -207,12 +206,14 @@ fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {
 /// The hosts share no mount, so only one manager remains.
 fn a_directory_is_full_and_unmounted(site: &ClusterWithBucket) -> Result<()> {
     let succeed = |script: &str| site.shell(1, script)?.ok().map(drop);
+    succeed("mkdir disk; mount -t tmpfs -o size=80m disk disk")?;
+    let enable = "swarm backup enable --force file://$PWD/disk --key-file prod.key";
+    site.shell(1, enable)?.fails_with("give each manager the same storage")?;
+
     succeed("swarm node demote h2 h3")?;
     site.cluster.wait_ready(1, 3)?;
     wait_for_success(site, 1, "swarm service exec db true")?;
-    succeed(
-        "mkdir disk; mount -t tmpfs -o size=80m disk disk; swarm backup enable --force file://$PWD/disk --key-file prod.key; swarm backup run",
-    )?;
+    succeed(enable)?;
     succeed("swarm service exec db sh -c 'head -c 48000000 /dev/urandom >/data/table'")?;
     site.shell(1, "swarm backup run rows")?.fails_with("could not write")?;
     succeed(
@@ -221,5 +222,5 @@ fn a_directory_is_full_and_unmounted(site: &ClusterWithBucket) -> Result<()> {
     succeed("mount -o remount,size=200m disk; swarm backup run; swarm backup verify; umount disk")?;
     site.shell(1, "swarm backup run rows")?.fails_with("has no backups")?;
     // This fails if a backup went to the bare mount point.
-    succeed("rmdir disk")
+    succeed("test -z \"$(find disk -type f)\"")
 }

@@ -16,7 +16,6 @@ create_service() {
 	swarm service create --quiet --name db --no-resolve-image --stop-signal KILL --health-cmd true --health-interval 1s --health-retries 1 \
 		--label swarm.backup.max-freeze=10m --mount src=rows,dst=/data "$1" sleep infinity
 	swarm backup enable "file://$PWD/target" --key-file prod.key
-	swarm backup run
 }
 
 # Starts a backup whose last pass hangs. The lock delays that pass until a new file has a lease, which blocks each open.

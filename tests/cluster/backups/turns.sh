@@ -71,6 +71,7 @@ check_silent_dumps() {
 	wait_until dump_has_ended
 
 	# The node has started its upload when this command falls silent.
+	set_dump 'echo rows'
 	enable_backups
 	set_dump 'seq 500000; while true; do sleep 600; done'
 	swarm backup run --detach shop_data
@@ -79,6 +80,7 @@ check_silent_dumps() {
 	wait_until dump_has_ended
 	wait_until agent_is_idle
 
+	set_dump 'echo rows'
 	enable_backups
 	set_dump 'echo rows; sleep 2; echo no disk >&2; exit 3'
 	expect_failure 'exited with 3: no disk' swarm backup run shop_data

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use swarm_testkit::{Cluster, WEB_1, WEB_2};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{swarm_stdout, tasks_per_host};
-use swarm_tests::shell::admin;
+use swarm_tests::shell::{admin, run_on_host};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
 use crate::deployments::{TestStack, expect_exit, get, set_up};
@@ -103,8 +103,14 @@ fn a_volume_moves(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_backup_is_restored(cluster: &Cluster) -> Result<()> {
-    admin(cluster, "swarm backup enable file://$PWD/backups --key-file backups.key")?;
-    swarm_stdout(cluster, "backup run orders")?;
+    // The other managers lack this mount.
+    admin(cluster, "mkdir own-disk; mount -t tmpfs own-disk own-disk")?;
+    run_on_host(cluster, 1, "swarm backup enable file://$PWD/own-disk --key-file backups.key")?
+        .fails_with("give each manager the same storage")?;
+    admin(cluster, "umount own-disk")?;
+
+    let enable = "swarm backup enable file://$PWD/backups --key-file backups.key";
+    admin(cluster, &format!("{enable} | grep '^orders on .*: saved'"))?;
     swarm_stdout(cluster, "service exec db rm /data/order")?;
 
     swarm_stdout(cluster, "volume restore orders")?;

@@ -44,8 +44,10 @@ pub enum CopyObservation {
     Missing,
     /// An import has yet to install its files.
     Importing,
-    /// Network storage, memory, a socket or a device.
+    /// Network storage or memory.
     Exempt,
+    /// A socket or a device.
+    SpecialFile,
     /// The agent cannot see the engine's files.
     Hidden,
     /// A bind, a volume that mounts a path or a disk, or that of a plugin with the scope `local`. It

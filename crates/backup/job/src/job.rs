@@ -49,6 +49,12 @@ pub enum Operation {
     /// Proves that the target serves each kind of request, and that the key opens the repository.
     /// Creates a missing repository. Backups fail until this has run for [`STATE_REPOSITORY`].
     Prepare,
+    /// Writes a marker with this number, which shows other managers that they see the same storage.
+    /// Needs no repository.
+    PlaceMarker(u64),
+    /// Proves that the target has the marker, and serves each kind of request. Leaves no object.
+    ProbeBesideMarker(u64),
+    RemoveMarker(u64),
     /// Serves the peer for one transfer. Reports the peer's progress, and then the snapshot or the
     /// error of either side.
     Serve(Access),
@@ -60,7 +66,9 @@ pub enum Operation {
     ListIds,
     /// Reports the epochs of the target, and the states whose IDs are not `known`. Needs
     /// [`STATE_REPOSITORY`].
-    Survey { known: BTreeSet<String> },
+    Survey {
+        known: BTreeSet<String>,
+    },
     /// Stores the record. A notice replaces the earlier one of its epoch.
     RecordEpoch(EpochRecord),
     /// Removes the snapshots with these IDs, if they exist. Their data is deleted by the first such

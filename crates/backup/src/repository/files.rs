@@ -3,7 +3,7 @@
 use super::cipher::{Cipher, hash, to_json};
 use crate::{
     error::{Result, refused},
-    store::{Bucket, Directory, Store, probe_target},
+    store::{Bucket, Directory, Store, probe_target, require_marker},
 };
 use bytes::Bytes;
 use rustic_core::{Id, repofile::ConfigFile};
@@ -132,7 +132,16 @@ impl OpenRepository {
         if exists { Ok(()) } else { repository.create() }
     }
 
-    fn connect(location: &Repository) -> Result<Self> {
+    pub(crate) fn probe(location: &Repository, marker: u64) -> Result {
+        let repository = Self::connect(location)?;
+        let store = repository.writable_store()?;
+
+        // A directory that is not the shared one must stay as it is.
+        require_marker(store, marker)?;
+        probe_target(store, location.target.location().map_err(refused)?)
+    }
+
+    pub(crate) fn connect(location: &Repository) -> Result<Self> {
         if location.path.split('/').any(|name| matches!(name, "" | "." | "..")) {
             return Err(refused(format!(
                 "{:?} is not a valid path for a repository",
@@ -186,7 +195,7 @@ impl OpenRepository {
         )
     }
 
-    pub(super) fn writable_store(&self) -> Result<&dyn Store> {
+    pub(crate) fn writable_store(&self) -> Result<&dyn Store> {
         if self.location.is_read_only {
             return Err(refused(format!("{} is read-only", self.location.target.url)));
         }

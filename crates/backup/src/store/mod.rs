@@ -12,4 +12,4 @@ mod versions;
 pub(crate) use bucket::Bucket;
 pub(crate) use directory::Directory;
 pub(crate) use objects::Store;
-pub(crate) use probe::probe_target;
+pub(crate) use probe::{place_marker, probe_target, remove_marker, require_marker};

@@ -29,6 +29,29 @@ pub(crate) fn probe_target(store: &dyn Store, location: BackupLocation<'_>) -> R
     Ok(())
 }
 
+pub(crate) fn place_marker(store: &dyn Store, marker: u64) -> Result {
+    store.create_root()?;
+    attempt("an upload", store.write(&marker_path(marker), SMALL_OBJECT.into()))
+}
+
+pub(crate) fn require_marker(store: &dyn Store, marker: u64) -> Result {
+    match attempt("a download", store.read(&marker_path(marker), None))? {
+        Some(_) => Ok(()),
+        None => Err(refused(
+            "it does not see a file that the leader has written there; \
+             give each manager the same storage at that address",
+        )),
+    }
+}
+
+pub(crate) fn remove_marker(store: &dyn Store, marker: u64) -> Result {
+    attempt("a deletion", store.remove(&marker_path(marker)))
+}
+
+fn marker_path(marker: u64) -> String {
+    format!("{STATE_REPOSITORY}/probes/{marker:016x}")
+}
+
 fn probe_folder(store: &dyn Store, parent: &str, first_contents: Bytes) -> Result {
     // Two commands may run at once. Like a pack, the object lies a level below the listed folder.
     let name = format!("{:016x}", rand::random::<u64>());

@@ -4,6 +4,7 @@ mod cleanup;
 mod epochs;
 mod faults;
 mod hostile_node;
+mod markers;
 mod preload;
 mod round_trip;
 mod services;

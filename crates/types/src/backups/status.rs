@@ -29,6 +29,20 @@ pub struct BackupEnableRequest {
     pub take_over: bool,
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackupEnableResponse {
+    #[serde(flatten)]
+    pub settings: BackupSettingsStatus,
+    /// The backup that the request has started. Null if the request has changed only the settings
+    /// of backups that are complete.
+    #[serde(rename = "RunID")]
+    pub run_id: Option<BackupRunId>,
+    /// Names each manager that could not be asked to test the target, with the cause.
+    #[serde(default)]
+    pub unproven_managers: Vec<String>,
+}
+
 /// An empty field selects everything that the client sees.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]

@@ -377,6 +377,9 @@ pub struct ClaimedCopy {
     /// that fact, so the node does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_blank: Option<bool>,
+    /// The last value of [`CopyReport::is_special_file`].
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_special_file: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -402,4 +405,15 @@ pub struct CopyReport {
     /// The copy has no files, and the node reports the first one at once. A task may mount it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_blank: bool,
+    /// Whether an exempt bind is a socket or a device, and so has no files to save.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_special_file: bool,
+}
+
+impl CopyReport {
+    /// Reports only the condition.
+    #[must_use]
+    pub fn new(name: String, recorded_at: Timestamp, condition: CopyCondition) -> Self {
+        Self { name, recorded_at, condition, is_blank: false, is_special_file: false }
+    }
 }

@@ -12,7 +12,9 @@ use swarm_admission::{
 };
 use swarm_backup_job::{Operation, Report};
 use swarm_health::describe_backup_settings;
-use swarm_nodes::streams::backups::{BackupRunner as _, RepositoryOrder, observe_deletion_effect};
+use swarm_nodes::streams::backups::{
+    BackupRunner as _, RepositoryOrder, observe_deletion_effect, probe_other_managers,
+};
 use swarm_planner::backups::{self, BackupError, OwnershipDecision};
 use swarm_state::{
     BackupSettings, Change, DeletionEffect, ExternalEffect, Guard, Key, State, Table,
@@ -24,7 +26,7 @@ use swarm_types::{
         BackupLocation,
         epochs::EpochRecord,
         policy::{DEFAULT_MIN_AGE, DEFAULT_SCHEDULE, DEFAULT_TIMEZONE},
-        status::{BackupEnableRequest, BackupSettingsStatus},
+        status::{BackupEnableRequest, BackupEnableResponse},
     },
     schedule::format_duration,
 };
@@ -93,9 +95,10 @@ pub(crate) struct PreparedTarget {
     state_snapshots: Vec<String>,
     ownership: TargetOwnership,
     deletion_effect: Option<DeletionEffect>,
+    unproven_managers: Vec<String>,
 }
 
-/// Proves that the leader can use the target and that the key opens it, and claims it.
+/// Proves that each manager can use the target and that the key opens it, and claims it.
 async fn prepare_target(
     context: &Context,
     request: &ApiRequest,
@@ -108,7 +111,11 @@ async fn prepare_target(
         plan_enable(&view, body, &PreparedTarget::default())?;
     }
 
+    // The leader creates the repository only in a target that the others reach.
+    let unproven_managers =
+        probe_other_managers(streams(context)?, settings).await.map_err(to_target_error)?;
     run_operation(context, settings, Operation::Prepare).await?;
+
     let survey_all = Operation::Survey { known: BTreeSet::new() };
     let survey = run_operation(context, settings, survey_all).await?.survey;
 
@@ -117,6 +124,7 @@ async fn prepare_target(
         state_snapshots: survey.states.iter().map(|saved| saved.id.clone()).collect(),
         ownership: complete_settings(&view.state, body).ownership,
         deletion_effect: None,
+        unproven_managers,
     };
     // A refused request must not take the target from its owner.
     plan_enable(&view, body, &target)?;
@@ -162,22 +170,26 @@ async fn run_operation(
     operation: Operation,
 ) -> ApiResult<Report> {
     let order = RepositoryOrder::for_target(settings);
-    let outcome = streams(context)?.maintain(&order, operation).await;
-    outcome.map_err(|error| ApiError::with_status(StatusCode::BAD_GATEWAY, error.to_string()))
+    streams(context)?.maintain(&order, operation).await.map_err(to_target_error)
+}
+
+fn to_target_error(error: impl ToString) -> ApiError {
+    ApiError::with_status(StatusCode::BAD_GATEWAY, error.to_string())
 }
 
 pub(crate) fn plan_enable(
     view: &View,
     body: &BackupEnableRequest,
     target: &PreparedTarget,
-) -> ApiResult<WritePlan<BackupSettingsStatus>> {
+) -> ApiResult<WritePlan<BackupEnableResponse>> {
     let state = &view.state;
     let settings = BackupSettings {
         ownership: target.ownership.clone(),
         deletion_effect: target.deletion_effect,
         ..complete_settings(state, body)
     };
-    let changes = backups::enable(state, settings.clone(), &target.state_snapshots, crate::now())?;
+    let now = crate::now();
+    let mut changes = backups::enable(state, settings.clone(), &target.state_snapshots, now)?;
 
     let drops_snapshots = |change: &Change| match (change, change.key()) {
         (Change::Delete { .. }, Key::BackupSource(id)) => {
@@ -194,24 +206,39 @@ pub(crate) fn plan_enable(
         return Err(ApiError::with_status(StatusCode::CONFLICT, message));
     }
 
-    Ok(plan_settings(view, &settings, changes))
+    // One batch has the settings and the run, so that no crash leaves the cluster without a backup.
+    let ids = &mut rand::random::<[u8; 16]>;
+    let first_run = backups::plan_first_run(state, &settings, &target.state_snapshots, now, ids);
+    let (run_id, run_changes) = first_run.unzip();
+    changes.extend(run_changes.unwrap_or_default());
+
+    let response = BackupEnableResponse {
+        settings: describe_backup_settings(view, &settings, now),
+        run_id,
+        unproven_managers: target.unproven_managers.clone(),
+    };
+    Ok(plan_settings(view, &settings, changes, response))
 }
 
 pub(crate) async fn disable(context: &Context, request: &ApiRequest) -> ApiResult {
     let plan_write = |view: &View| {
         let stored = view.state.backups().settings().ok_or(BackupError::Disabled)?;
         let changes = backups::disable(&view.state, crate::now())?;
-        Ok(plan_settings(view, &BackupSettings { enabled_at: None, ..(**stored).clone() }, changes))
+
+        let settings = BackupSettings { enabled_at: None, ..(**stored).clone() };
+        let status = describe_backup_settings(view, &settings, crate::now());
+        Ok(plan_settings(view, &settings, changes, status))
     };
 
     json(StatusCode::OK, &commit(&context.committer, request, plan_write).await?)
 }
 
-fn plan_settings(
+fn plan_settings<T>(
     view: &View,
     settings: &BackupSettings,
     changes: Vec<Change>,
-) -> WritePlan<BackupSettingsStatus> {
+    output: T,
+) -> WritePlan<T> {
     let BackupSettings { target, schedule, timezone, retention, min_age, .. } = settings;
     let detail = format!(
         "{}, schedule {schedule} {timezone}, keep {retention}, minimum age {}",
@@ -220,9 +247,5 @@ fn plan_settings(
     );
 
     let guards = vec![Guard::Unchanged(Table::Backups, view.state.changed(Table::Backups))];
-    WritePlan {
-        detail,
-        guards,
-        ..WritePlan::new(changes, describe_backup_settings(view, settings, crate::now()))
-    }
+    WritePlan { detail, guards, ..WritePlan::new(changes, output) }
 }

@@ -187,6 +187,10 @@ pub struct DataLocation {
     pub hostname: String,
     /// The slots by the name of their service. A job and a global service have no slots here.
     pub slots: BTreeMap<String, BTreeSet<u64>>,
+    /// The files are on network storage or in the volume of a plugin. They may outlast the node and
+    /// have writers elsewhere, so a restore only creates a new volume with them.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_external: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -335,6 +339,12 @@ impl BackupSource {
     #[must_use]
     pub fn location(&self) -> Option<&DataLocation> {
         if let BackupSubject::Data(location) = &self.subject { Some(location) } else { None }
+    }
+
+    /// See [`DataLocation::is_external`].
+    #[must_use]
+    pub fn is_external(&self) -> bool {
+        self.location().is_some_and(|location| location.is_external)
     }
 
     #[must_use]

@@ -70,6 +70,9 @@ pub struct VolumeCopy {
     /// whenever the node would not report a first file.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub is_blank: bool,
+    /// Whether an exempt bind is a socket or a device, and so has no files to save.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub is_special_file: bool,
     /// Stays until the slot returns or the operator settles it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_by: Option<Departure>,
@@ -317,6 +320,7 @@ impl VolumeCopy {
             recorded_at: now,
             condition: CopyCondition::Unchecked,
             is_blank: false,
+            is_special_file: false,
             left_by: None,
             recovery: None,
             held_snapshot_time: None,

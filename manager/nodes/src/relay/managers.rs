@@ -2,13 +2,14 @@
 
 use futures_util::{
     FutureExt as _,
-    future::{BoxFuture, select_all},
+    future::{BoxFuture, join_all, select_all},
 };
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 use swarm_protocol::Call;
+use swarm_rpc::RpcError;
 use swarm_store::{Peer, Store, peer::Peers};
 use swarm_types::{NodeId, RemoteManager};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// For a call that the receiver limits itself. The pings of the connection detect its death.
 pub const NO_TIME_LIMIT: Duration = Duration::MAX;
@@ -42,6 +43,29 @@ impl OtherManagers {
         Box::pin(collect_responses(self.call_each::<C>(request), time_limit, |_| None))
     }
 
+    /// Returns the response of each manager, or why it has given none. Does not wait for a manager
+    /// that the leader knows to be unreachable.
+    pub(crate) async fn poll_each<C: Call>(
+        &self,
+        request: &C::Request,
+        time_limit: Duration,
+    ) -> Vec<(NodeId, Result<C::Response, RpcError>)> {
+        let polls =
+            self.list().into_iter().map(|Peer { node_id, addr, reachable, .. }| async move {
+                if reachable == Some(false) {
+                    return (node_id, Err(RpcError::Timeout { addr }));
+                }
+
+                let response = timeout(time_limit, self.peers.call::<C>(&addr, request)).await;
+                (node_id, response.unwrap_or(Err(RpcError::Timeout { addr })))
+            });
+        join_all(polls).await
+    }
+
+    pub(crate) fn list(&self) -> Vec<Peer> {
+        self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id).collect()
+    }
+
     /// Returns this manager as the nodes must dial it, or `None` while it is no member.
     pub(super) fn own_address(&self) -> Option<RemoteManager> {
         let own = self.store.peers().into_iter().find(|peer| peer.node_id == self.node_id)?;
@@ -50,7 +74,7 @@ impl OtherManagers {
 
     /// Returns the time limit of a call that waits for no node. It grows with the distance between
     /// the managers.
-    pub(super) fn prompt_response_time(&self) -> Duration {
+    pub(crate) fn prompt_response_time(&self) -> Duration {
         PROMPT_RESPONSE_TIME + self.peers.latency().margin()
     }
 
@@ -58,8 +82,7 @@ impl OtherManagers {
         &'a self,
         request: &'a C::Request,
     ) -> Vec<PendingResponse<'a, C::Response>> {
-        let others = self.store.peers().into_iter().filter(|peer| peer.node_id != self.node_id);
-        others.map(|other| self.call_one::<C>(other, request).boxed()).collect()
+        self.list().into_iter().map(|other| self.call_one::<C>(other, request).boxed()).collect()
     }
 
     async fn call_one<C: Call>(&self, manager: Peer, request: &C::Request) -> Option<C::Response> {

@@ -39,7 +39,7 @@ use swarm_types::{NodeId, StreamId, SubscriptionId};
 pub struct Nodes {
     store: Store,
     sessions: Arc<dyn OwnSessions>,
-    others: OtherManagers,
+    pub(crate) others: OtherManagers,
 }
 
 impl Nodes {

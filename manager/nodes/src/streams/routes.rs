@@ -3,6 +3,7 @@
 
 use super::{
     NodeStreams, OpenError,
+    backups::probe_own_access,
     images::{
         retain_needed,
         rules::{choose_credentials, grant_image},
@@ -20,6 +21,7 @@ use http::StatusCode;
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_pki::Peer;
 use swarm_protocol::{
+    backups::TargetProbe,
     calls,
     images::{
         CredentialsRequest, FetchImageRequest, FindImageRequest, FindImageResponse, ImageGrant,
@@ -144,6 +146,13 @@ pub async fn receive_record(
 ) -> Result<Msgpack<()>, CallError> {
     streams.add_event(node_of(caller(&peer)?)?, record);
     Ok(Msgpack(()))
+}
+
+pub async fn probe_backup_target(
+    State(streams): State<NodeStreams>,
+    Msgpack(probe): Msgpack<TargetProbe>,
+) -> Msgpack<Result<(), String>> {
+    Msgpack(probe_own_access(&streams, probe).await)
 }
 
 pub async fn find_image(

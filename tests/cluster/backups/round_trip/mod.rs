@@ -34,12 +34,11 @@ pub(super) fn scenario() -> Option<Scenario> {
 
 fn the_run_names_omissions(sites: &Sites) -> Result<()> {
     let services = || sites.projects.iter().flat_map(|project| &project.services);
-    sites.run(
-        OLD_MANAGER,
-        "swarm backup enable file://$PWD/target --key-file key --schedule '0 0 29 2 *'",
-    )?;
 
-    let run = sites.shell(OLD_MANAGER, "swarm backup run --quiet")?;
+    let run = sites.shell(
+        OLD_MANAGER,
+        "swarm backup enable file://$PWD/target --key-file key --schedule '0 0 29 2 *' --quiet",
+    )?;
     let doctor = sites.shell(OLD_MANAGER, "swarm doctor")?;
     println!("{run}\n{}", sites.run(OLD_MANAGER, "swarm backup ls")?);
 

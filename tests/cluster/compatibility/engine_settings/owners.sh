@@ -30,7 +30,6 @@ tar --delete --no-recursion -f files.tar ./
 swarm volume import --node h1 imported <files.tar
 
 swarm backup enable "file://$PWD/target" --key-file target.key --schedule '0 0 29 2 *'
-swarm backup run
 swarm volume restore files --as restored --node h1
 swarm volume restore dumped --as undumped --node h1
 

@@ -30,9 +30,12 @@ pub(super) async fn has_new_mount(data: &dyn LocalData, config: &ContainerConfig
             Ok(CopyObservation::Missing) => true,
             Ok(CopyObservation::Path { is_empty }) => is_empty,
             Ok(CopyObservation::Volume(directory)) => directory.is_empty,
-            Ok(CopyObservation::Importing | CopyObservation::Exempt | CopyObservation::Hidden) => {
-                false
-            }
+            Ok(
+                CopyObservation::Importing
+                | CopyObservation::Exempt
+                | CopyObservation::SpecialFile
+                | CopyObservation::Hidden,
+            ) => false,
             // A source that is slow or unreadable may be new, and a late failure does less harm.
             Err(error) => {
                 tracing::debug!(task = %config.task_id, %error, "could not read a mount's source");

@@ -84,6 +84,7 @@ mod tests {
                 is_protected: true,
                 is_exclusive: false,
                 is_blank,
+                is_special_file: false,
             };
 
             assert_eq!(judge_blank(&claim, condition, files, now), expected, "{claim:?} {files:?}");

@@ -69,7 +69,7 @@ pub(super) fn judge_copy(
         // A bind has no marker, so any folder at its path counts as the copy.
         CopyObservation::Path { is_empty } => usable_condition(is_empty, is_mounted),
         CopyObservation::Missing => CopyCondition::Lost,
-        CopyObservation::Exempt => CopyCondition::Exempt,
+        CopyObservation::Exempt | CopyObservation::SpecialFile => CopyCondition::Exempt,
         // The files are incomplete or invisible to the agent, so they prove no change.
         CopyObservation::Importing | CopyObservation::Hidden => claim.condition,
     };
@@ -179,6 +179,7 @@ mod tests {
                 is_protected: true,
                 is_exclusive: false,
                 is_blank: None,
+                is_special_file: false,
             };
             let expected = CopyVerdict { condition, new_marker: marker(new_marker) };
             assert_eq!(judge_copy(&claim, observed, false), expected, "{claim:?} {observed:?}");

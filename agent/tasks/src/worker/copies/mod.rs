@@ -123,6 +123,7 @@ impl NodeCopies {
             is_protected: false,
             is_exclusive: false,
             is_blank: None,
+            is_special_file: false,
         })
     }
 }

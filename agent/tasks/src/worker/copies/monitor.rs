@@ -188,8 +188,15 @@ impl CopyMonitor {
         let is_blank_pending =
             self.reports_tx.borrow().get(&claim.name).is_some_and(|report| report.is_blank);
         let is_blank_new = is_blank != (claim.is_blank == Some(true));
-        if should_report(claim, condition) || is_blank_new || (is_blank_pending && !is_blank) {
-            reports.insert(claim.name.clone(), report(claim, condition, is_blank));
+        let reports_blank = is_blank_new || (is_blank_pending && !is_blank);
+
+        let is_special_file = observed == CopyObservation::SpecialFile;
+        let reports_special_file =
+            claim.role == CopyRole::Current && is_special_file && !claim.is_special_file;
+
+        if should_report(claim, condition) || reports_blank || reports_special_file {
+            let report = CopyReport { is_blank, is_special_file, ..report(claim, condition) };
+            reports.insert(claim.name.clone(), report);
             return Ok(NextCheck::Soon);
         }
 
@@ -234,6 +241,6 @@ impl CopyMonitor {
     }
 }
 
-fn report(claim: &ClaimedCopy, condition: CopyCondition, is_blank: bool) -> CopyReport {
-    CopyReport { name: claim.name.clone(), recorded_at: claim.recorded_at, condition, is_blank }
+fn report(claim: &ClaimedCopy, condition: CopyCondition) -> CopyReport {
+    CopyReport::new(claim.name.clone(), claim.recorded_at, condition)
 }

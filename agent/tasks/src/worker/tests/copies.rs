@@ -17,6 +17,7 @@ fn claim(condition: CopyCondition, is_blank: Option<bool>) -> ClaimedCopy {
         is_protected: true,
         is_exclusive: false,
         is_blank,
+        is_special_file: false,
     }
 }
 

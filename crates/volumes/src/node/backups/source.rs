@@ -14,9 +14,10 @@ use swarm_files::{
     beneath::{Directory, Inode, LinkPolicy, real_path},
     ignore_not_found,
 };
-use swarm_protocol::volumes::check_name;
+use swarm_protocol::volumes::{VolumeError, check_name};
 use swarm_types::{
     Labels,
+    backups::policy::EXCLUDE_LABEL,
     claims::{bound_device, is_bind_path},
 };
 
@@ -48,7 +49,7 @@ impl DataPath {
         }
 
         check_name(name)?;
-        engine.inspect_volume(name)?.map(Self::of_volume).transpose()
+        engine.inspect_volume(name)?.map(|volume| Self::of_volume(engine, volume)).transpose()
     }
 
     pub(super) fn require(engine: &dyn Engine, name: &str) -> Result<Self> {
@@ -61,28 +62,13 @@ impl DataPath {
         }
     }
 
-    fn of_volume(volume: EngineVolume) -> Result<Self> {
-        if volume.driver != "local" {
-            return Err(refused(format!(
-                "volume {} has the driver {}",
-                volume.name, volume.driver
-            )));
-        }
-
+    fn of_volume(engine: &dyn Engine, volume: EngineVolume) -> Result<Self> {
         let bound = bound_path(&volume);
         let path = match bound {
             Some(bound) => resolve_host_path(bound)?,
-            None => real_path(&volume.mountpoint, LinkPolicy::All)?,
+            None if volume.driver == "local" => find_local_files(&volume)?,
+            None => find_plugin_files(engine, &volume)?,
         };
-
-        let has_device =
-            volume.options.as_ref().is_some_and(|options| options.contains_key("device"));
-        if bound.is_none() && has_device && !is_mount_point(&path)? {
-            return Err(refused(format!(
-                "the device of volume {} is mounted only while a container uses it",
-                volume.name
-            )));
-        }
 
         Ok(Self {
             path,
@@ -112,6 +98,50 @@ impl DataPath {
         self.is_mounted_by(container)
             || (self.is_host_path && container.writable.iter().any(is_parent))
     }
+}
+
+fn find_local_files(volume: &EngineVolume) -> Result<PathBuf> {
+    let path = real_path(&volume.mountpoint, LinkPolicy::All)?;
+
+    let has_device = volume.options.as_ref().is_some_and(|options| options.contains_key("device"));
+    if has_device && !is_mount_point(&path)? {
+        return Err(refuse_unmounted(volume));
+    }
+    Ok(path)
+}
+
+fn find_plugin_files(engine: &dyn Engine, volume: &EngineVolume) -> Result<PathBuf> {
+    let EngineVolume { name, driver, .. } = volume;
+
+    // The mount point of an unused volume may be an empty directory.
+    if !engine.list_users(name)?.iter().any(|user| user.is_running) {
+        return Err(refuse_unmounted(volume));
+    }
+
+    // For a plugin that runs in a container, only the list has the path on the host. An inspection
+    // has the path inside that container.
+    let listed = engine.list_volumes("")?.into_iter().find(|other| other.name == *name);
+    let mountpoint = match listed {
+        Some(listed) if listed.mountpoint.as_os_str().is_empty() => volume.mountpoint.clone(),
+        Some(listed) => listed.mountpoint,
+        None => return Err(refused(format!("the plugin {driver} does not list volume {name}"))),
+    };
+
+    // The engine lists the root of that container if the plugin names no path.
+    if !mountpoint.is_absolute() || mountpoint.ends_with("rootfs") {
+        return Err(refused(format!(
+            "the plugin {driver} does not reveal where it mounts volume {name}; \
+             save it with another tool, and list its target in {EXCLUDE_LABEL}"
+        )));
+    }
+    Ok(real_path(&mountpoint, LinkPolicy::All)?)
+}
+
+fn refuse_unmounted(volume: &EngineVolume) -> VolumeError {
+    refused(format!(
+        "volume {} is mounted only while a container uses it, and none runs on its node",
+        volume.name
+    ))
 }
 
 /// Returns the path of the host that the options of a local volume bind.
@@ -147,4 +177,34 @@ pub(super) fn resolve_host_path(name: &str) -> Result<PathBuf> {
     }
 
     Ok(real_path(path, LinkPolicy::TopLevel)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{Node, assert_refused};
+
+    #[test]
+    fn the_volume_of_a_plugin_is_read_while_a_container_mounts_it() {
+        let node = Node::with_files("echo row >table");
+        let add_volume = |name: &str, mountpoint: PathBuf| {
+            let driver = "nas".to_owned();
+            node.add_volume(EngineVolume {
+                name: name.into(),
+                driver,
+                mountpoint,
+                ..EngineVolume::default()
+            });
+        };
+        add_volume("shown", node.data());
+        add_volume("hidden", PathBuf::new());
+        let find = |name| DataPath::require(&node.engine, name).map(|location| location.path);
+
+        node.set_user(true, false);
+        assert_refused(find("shown"), "only while a container uses it");
+
+        node.set_user(true, true);
+        assert_eq!(find("shown"), Ok(node.data().canonicalize().unwrap()));
+        assert_refused(find("hidden"), "does not reveal");
+    }
 }

@@ -51,7 +51,7 @@ async fn with_data() -> World {
 async fn with_sources() -> World {
     let world = with_data().await;
     enable(&world, enable_request("s3://vault/prod")).await.unwrap();
-    assert_eq!(world.post("/swarm/backups/run", &json!({})).await.0, 200);
+    assert_eq!(world.store.state().backups().active_runs().count(), 1);
     world
 }
 

@@ -35,6 +35,7 @@ fn world_with_source(edit: impl FnOnce(&mut BackupSource)) -> World {
         node: world.node("n1").id(),
         hostname: "n1".into(),
         slots: [].into(),
+        is_external: false,
     };
     let id = BackupSourceId::from_random(world.next_id());
     let mut source = BackupSource::new(id, BackupSubject::Data(location), START);

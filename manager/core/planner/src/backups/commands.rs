@@ -114,7 +114,7 @@ pub fn enable(
 
 /// How the target of new settings relates to the records of the cluster.
 #[derive(PartialEq)]
-enum TargetContents {
+pub(super) enum TargetContents {
     /// The records and the active runs stay valid.
     Same,
     /// The records stay valid, but the active runs write to the former target.
@@ -125,7 +125,11 @@ enum TargetContents {
 }
 
 /// `listed` are the ids of the snapshots of a state in the target.
-fn identify_target(state: &State, settings: &BackupSettings, listed: &[String]) -> TargetContents {
+pub(super) fn identify_target(
+    state: &State,
+    settings: &BackupSettings,
+    listed: &[String],
+) -> TargetContents {
     let backups = state.backups();
     let address = |of: &BackupSettings| (of.target.restic_url(""), of.key.clone());
     let is_same_address = backups.settings().is_some_and(|old| address(old) == address(settings));

@@ -6,8 +6,9 @@
 
 use super::{
     members::{MemberBackup, choose_members},
-    needs::{BackupDemand, CoverageGap, MountNeed},
+    needs::{BackupDemand, CoverageGap, DataSite, MountNeed},
     pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
+    shared_storage::choose_readers,
 };
 use crate::{
     predicates::{is_desired, is_node_gone, may_run_tasks},
@@ -34,7 +35,8 @@ use swarm_types::{
 /// Also exists while backups are disabled. It then says what they would cover.
 #[derive(Debug, Clone, Default)]
 pub struct Coverage {
-    /// In the order of name and node. It has one copy of a replicated volume.
+    /// In the order of name and node. It has one copy of a replicated volume, and one of the
+    /// storage that all nodes share.
     pub covered: Vec<CoveredData>,
     pub uncovered: Vec<UncoveredData>,
 }
@@ -57,6 +59,9 @@ pub struct CoveredData {
     /// Equal for all data that tasks use together, directly or through other tasks.
     pub(super) group: usize,
     pub(super) member: Option<MemberBackup>,
+    pub(super) site: DataSite,
+    /// Whether a running task mounts it.
+    pub(super) is_mounted: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -190,10 +195,12 @@ impl Coverage {
                 stacks: deciding.iter().map(|used| used.user.stack().to_owned()).collect(),
                 group,
                 member: None,
+                site: common_site(uses),
+                is_mounted: uses.iter().filter_map(|used| used.user.task).any(is_running),
             });
         }
 
-        Self { covered: choose_members(state, covered), uncovered }
+        Self { covered: choose_members(state, choose_readers(state, covered)), uncovered }
     }
 
     /// Returns `None` for the state, the images and a retired source. The data of a replicated
@@ -237,6 +244,7 @@ struct DataUse<'a> {
     is_reader: bool,
     form_gap: Option<CoverageGap>,
     demand: BackupDemand,
+    site: DataSite,
 }
 
 type UsesByCopy<'a> = BTreeMap<(String, NodeId), Vec<DataUse<'a>>>;
@@ -316,7 +324,14 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
             && own.iter().all(|(name, _)| !name.starts_with(&prefix))
         {
             let demand = anonymous.clone();
-            let of_image = DataUse { user, target: "", is_reader: false, form_gap: None, demand };
+            let of_image = DataUse {
+                user,
+                target: "",
+                is_reader: false,
+                form_gap: None,
+                demand,
+                site: DataSite::Disk,
+            };
             own.push((format!("{prefix}VOLUME"), of_image));
         }
 
@@ -334,14 +349,13 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
 /// A read-only bind and shared data have no record. A service that runs no task now, such as a job,
 /// still needs them for its next one.
 fn add_idle_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
-    let runs = |task: &Task| task.status.state == TaskState::Running && is_desired(task);
-
     for service in state.services() {
         let unrecorded = Vec::from_iter(
             DataClaim::of_spec(&service.current.spec)
                 .filter(|claim| exists_without_record(state, service, *claim)),
         );
-        if unrecorded.is_empty() || state.tasks_of_service(service.id).any(|task| runs(task)) {
+        if unrecorded.is_empty() || state.tasks_of_service(service.id).any(|task| is_running(task))
+        {
             continue;
         }
 
@@ -353,6 +367,10 @@ fn add_idle_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
             }
         }
     }
+}
+
+fn is_running(task: &Task) -> bool {
+    task.status.state == TaskState::Running && is_desired(task)
 }
 
 fn exists_without_record(state: &State, service: &Service, claim: DataClaim<'_>) -> bool {
@@ -474,6 +492,7 @@ impl<'a> DataUser<'a> {
             labels: self.labels(),
             has_name: name.is_some(),
             is_exempt: copy.is_some_and(|copy| copy.condition == CopyCondition::Exempt),
+            is_special_file: copy.is_some_and(|copy| copy.is_special_file),
             is_bound_volume: bound_volume.is_some(),
         };
         let demand = need.judge()?;
@@ -489,6 +508,7 @@ impl<'a> DataUser<'a> {
             is_reader: mount.read_only,
             form_gap: need.find_form_gap(),
             demand,
+            site: need.find_site(),
         };
         Some((name, used))
     }
@@ -556,10 +576,17 @@ fn common_demand(uses: &[DataUse<'_>]) -> BackupDemand {
 
     match of_writers {
         // The data has no writer, or one that binds it without a label. The readers then count.
-        None | Some(BackupDemand::Gap(CoverageGap::Bind | CoverageGap::Host)) => of_all.clone(),
+        None
+        | Some(BackupDemand::Gap(CoverageGap::Bind | CoverageGap::External | CoverageGap::Host)) => {
+            of_all.clone()
+        }
         // `app` excludes its cache, which `web` reads without a label.
         Some(demand) => demand.clone(),
     }
+}
+
+fn common_site(uses: &[DataUse<'_>]) -> DataSite {
+    uses.iter().map(|used| &used.site).max().cloned().unwrap_or(DataSite::Disk)
 }
 
 /// A label speaks for its stack, so a stack without one adds `None`. A reader outside the stack
@@ -600,7 +627,8 @@ fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> Da
         Some(copy) if state.node(node).is_none() => copy.hostname.clone(),
         _ => state.hostname(node),
     };
-    DataLocation { name, stack, node, hostname, slots }
+    let is_external = common_site(uses) != DataSite::Disk;
+    DataLocation { name, stack, node, hostname, slots, is_external }
 }
 
 /// Prefers the stack in the record of the data to that of its first use.

@@ -5,7 +5,8 @@
 //!
 //! `needs` judges each mount and each image of a task.
 //! `coverage` lists the data of the services, and `sources` gives each copy a repository.
-//! `schedule` and `commands` start runs. `steps` divides them into work for the leader, `turns`
+//! `shared_storage` chooses the node that reads network storage. `schedule`, `commands` and
+//! `first_run` start runs. `steps` divides them into work for the leader, `turns`
 //! orders it, `bounds` ends it, and `results` stores its outcome after `retention`. `expiry` dates
 //! the snapshots, `pace` limits their number, and `share` limits the bytes of a stack.
 //!
@@ -34,6 +35,7 @@ mod commands;
 mod coverage;
 mod deletions;
 mod expiry;
+mod first_run;
 mod members;
 mod needs;
 mod ownership;
@@ -44,6 +46,7 @@ mod retention;
 mod runs;
 mod schedule;
 mod share;
+mod shared_storage;
 mod sources;
 mod steps;
 mod turns;
@@ -56,6 +59,7 @@ pub use commands::{
 pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};
 pub use deletions::record_deletion_effect;
 pub use expiry::may_shorten_retention;
+pub use first_run::plan_first_run;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use ownership::{
     OwnershipDecision, awaited_managers, decide_ownership, next_claim, plan_succession,

@@ -13,7 +13,7 @@
 use std::{collections::BTreeSet, path::Path};
 use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
-    ImageSharing, Labels, Mount, MountType,
+    Driver, ImageSharing, Labels, Mount, MountType,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
     claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declared_targets, is_host_path},
     validate::ImageReference,
@@ -43,12 +43,19 @@ pub enum CoverageGap {
     DriverOptions,
     #[error("no backup reads a mount of this type; the label {EXCLUDE_LABEL} accepts that")]
     MountType,
-    #[error("it is not on a disk of the node")]
-    Network,
+    #[error(
+        "network storage or a plugin's volume needs its target in the label {INCLUDE_LABEL} \
+         or {EXCLUDE_LABEL}"
+    )]
+    External,
+    #[error("the volume needs a name, or its target in the label {EXCLUDE_LABEL}")]
+    UnnamedExternal,
     #[error("shared data needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
     Shared,
     #[error("each host has its own")]
     Host,
+    #[error("the tasks only read it, from network storage or a plugin")]
+    ReadOnlyExternal,
     #[error("no service uses it")]
     Unused,
     #[error("the label {DISPOSABLE_LABEL} names it")]
@@ -73,7 +80,7 @@ impl CoverageGap {
     pub fn is_omission(&self) -> bool {
         match self {
             // A new host finds it without a backup.
-            Self::Network | Self::Host | Self::Registry => false,
+            Self::Host | Self::ReadOnlyExternal | Self::Registry => false,
             // A client has chosen to do without it.
             Self::Unused | Self::Disposable | Self::Excluded => false,
             Self::Bind
@@ -82,6 +89,8 @@ impl CoverageGap {
             | Self::NodeName
             | Self::DriverOptions
             | Self::MountType
+            | Self::External
+            | Self::UnnamedExternal
             | Self::Shared
             | Self::WorkerImage(_)
             | Self::UnsharedImage
@@ -98,6 +107,16 @@ pub(super) enum BackupDemand {
     Gap(CoverageGap),
 }
 
+/// Where the files of a mount are. Among several mounts of the same data, the greatest wins.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DataSite {
+    Disk,
+    /// Each node reaches the same files with the name of the data and these driver options.
+    Shared(Labels),
+    /// Network storage or a plugin, at which each node may find other files.
+    External,
+}
+
 /// One mount of a task on its node.
 pub(super) struct MountNeed<'a> {
     pub(super) mount: &'a Mount,
@@ -107,6 +126,8 @@ pub(super) struct MountNeed<'a> {
     pub(super) has_name: bool,
     /// The node has found a socket or network storage at the source.
     pub(super) is_exempt: bool,
+    /// The node has found a socket or a device at the source.
+    pub(super) is_special_file: bool,
     /// Whether a restore can create the volume with its option `o: bind`.
     pub(super) is_bound_volume: bool,
 }
@@ -118,6 +139,7 @@ impl MountNeed<'_> {
 
         let mount = self.mount;
         let has = |label| declares(self.labels, label, mount);
+        let is_external = self.find_site() != DataSite::Disk;
 
         Some(match Storage::of(mount) {
             // Memory, or a scratch volume with the id of its task.
@@ -126,22 +148,45 @@ impl MountNeed<'_> {
             _ if has(EXCLUDE_LABEL) => Gap(CoverageGap::Excluded),
             _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Gap(CoverageGap::Disposable),
 
+            _ if is_external && mount.read_only && !has(INCLUDE_LABEL) => {
+                Gap(CoverageGap::ReadOnlyExternal)
+            }
+
             // No label gives these cases a backup.
             None if mount.kind != MountType::Bind => Gap(CoverageGap::MountType),
             None | Some(Storage::Device) => Gap(CoverageGap::Host),
-            Some(Storage::Network | Storage::Plugin) => Gap(CoverageGap::Network),
+            _ if self.is_special_file => Gap(CoverageGap::Host),
             Some(Storage::Anonymous) => Gap(CoverageGap::Anonymous),
+            _ if is_external && mount.source.is_empty() => Gap(CoverageGap::UnnamedExternal),
             _ if !self.has_name => Gap(CoverageGap::Template),
-            _ if self.is_exempt => Gap(CoverageGap::Network),
 
-            // A bind and shared data may be of any size, so they need the label. `--compose` writes
-            // it for the binds of the project.
+            // A bind, network storage and shared data may be of any size, so they need the label.
+            // `--compose` writes it for the binds of the project.
             _ if has(INCLUDE_LABEL) => Backup,
             Some(Storage::Bind) if is_host_path(&mount.source) => Gap(CoverageGap::Host),
+            Some(Storage::Network | Storage::Plugin) => Gap(CoverageGap::External),
+            _ if is_external => Gap(CoverageGap::External),
             Some(Storage::Bind) => Gap(CoverageGap::Bind),
             Some(Storage::Volume) if has(SHARED_LABEL) => Gap(CoverageGap::Shared),
             Some(Storage::Volume) => Backup,
         })
+    }
+
+    pub(super) fn find_site(&self) -> DataSite {
+        let driver = self.mount.volume_options.as_ref().and_then(|own| own.driver_config.as_ref());
+        let options = driver.map(|driver| driver.options.clone()).unwrap_or_default();
+
+        // Only the node knows the scope of a plugin, and reports a global one as exempt.
+        if driver.is_some_and(Driver::is_volume_plugin) && !self.is_exempt {
+            return DataSite::External;
+        }
+        if !self.is_exempt && Storage::of(self.mount) != Some(Storage::Network) {
+            return DataSite::Disk;
+        }
+
+        // `device=:/exports/{{.Node.Hostname}}` gives one name other files on each node.
+        let has_template = options.values().any(|value| value.contains("{{"));
+        if has_template { DataSite::External } else { DataSite::Shared(options) }
     }
 
     /// Returns why saved files would not return in the form of the mount.

@@ -23,6 +23,8 @@ pub(super) const ENDED_RUNS_MAX: usize = 32;
 const DATED_SOURCES_PER_PASS_MAX: usize = 32;
 /// A former leader's clock may have been this much ahead without harm.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+const RETIRED_DURING_RUN: &str =
+    "its service was removed, left the node or excluded it during the run";
 
 #[derive(Debug, Default)]
 pub struct BackupPlan {
@@ -204,13 +206,16 @@ fn end_runs(state: &State, now: Timestamp) -> Vec<Change> {
             next.started_at = now;
         }
 
-        // The removal of a service during a run is no failure.
+        // The client may rely on the snapshot, for example before it removes a volume. The source
+        // records no failure, so the removal of a service raises no alert.
         let is_needed = |id| {
             backups
                 .source(id)
                 .is_some_and(|source| !source.is_retired || run.kind != BackupRunKind::Backup)
         };
-        next.results.retain(|id, result| result.is_some() || is_needed(*id));
+        for id in run.pending_sources().filter(|id| !is_needed(*id)) {
+            next.results.insert(id, Some(Err(RETIRED_DURING_RUN.to_owned())));
+        }
 
         let awaits_prune = || {
             run.results

@@ -4,16 +4,22 @@
 //! For example, `data` moves from n1 to n2, and its next backup goes to the same repository. After
 //! `stack rm` the source *retires*: it keeps its snapshots, and gets no new ones.
 
-use super::coverage::{Coverage, CoveredData};
+use super::{
+    coverage::{Coverage, CoveredData},
+    needs::DataSite,
+};
 use crate::volumes::members::MemberVolume;
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
-use swarm_state::{BackupSource, BackupSubject, Change, DataLocation, Object, State};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_state::{BackupRun, BackupSource, BackupSubject, Change, DataLocation, Object, State};
 use swarm_types::{BackupSourceId, IdSource, NodeId, Timestamp};
 
 /// A restricted stack with this many retired sources gets no new repository. The other stacks have
 /// this many together: the one with the most loses the records of its oldest ones, whose
 /// repositories stay in the target.
 pub(super) const RETIRED_SOURCES_MAX: usize = 1000;
+/// A retired source stays this long after a run has failed for it, because the client of that run
+/// learns of the failure through the source.
+const FAILURE_NOTICE: Duration = Duration::from_secs(10 * 60);
 
 /// The sources of a state, with the changes of one batch.
 pub(super) struct SourceDrafts<'a> {
@@ -81,7 +87,7 @@ impl<'a> SourceDrafts<'a> {
                 open.retain(|data| {
                     let fits = |source: &Arc<BackupSource>| {
                         source.location().is_some_and(|old| {
-                            data.stacks.contains(&old.stack) && rule(source, old, &data.location)
+                            data.stacks.contains(&old.stack) && rule(source, old, data)
                         })
                     };
                     let Some(index) = sources.iter().position(fits) else { return true };
@@ -105,7 +111,7 @@ impl<'a> SourceDrafts<'a> {
             self.all.insert(id, Arc::new(BackupSource::new(id, subject, now)));
         }
 
-        self.bound_retired();
+        self.bound_retired(now);
     }
 
     /// Moves the one source of each replicated volume to the chosen member, with its history.
@@ -146,9 +152,9 @@ impl<'a> SourceDrafts<'a> {
         }
     }
 
-    fn bound_retired(&mut self) {
+    fn bound_retired(&mut self, now: Timestamp) {
         let is_idle = |source: &BackupSource| {
-            self.state.backups().active_runs().all(|run| !run.results.contains_key(&source.id))
+            self.state.backups().runs().all(|run| !needs_source(run, source.id, now))
         };
 
         let mut forgotten = Vec::new();
@@ -183,19 +189,29 @@ impl<'a> SourceDrafts<'a> {
     }
 }
 
+fn needs_source(run: &BackupRun, source: BackupSourceId, now: Timestamp) -> bool {
+    match (run.results.get(&source), run.ended_at) {
+        (Some(_), None) => true,
+        (Some(Some(Err(_))), Some(ended_at)) => now.since(ended_at) < FAILURE_NOTICE,
+        _ => false,
+    }
+}
+
 /// Each rule tells whether a source, with its last location, belongs to a copy of the same name. An
 /// earlier rule chooses first.
-const MATCH_RULES: [fn(&BackupSource, &DataLocation, &DataLocation) -> bool; 3] = [
+const MATCH_RULES: [fn(&BackupSource, &DataLocation, &CoveredData) -> bool; 4] = [
     // The data is still on its node.
-    |source, old, new| !source.is_retired && old.node == new.node,
+    |source, old, new| !source.is_retired && old.node == new.location.node,
     // A slot has its data on another node by now.
     |_, old, new| {
         old.slots.iter().any(|(service, slots)| {
-            new.slots.get(service).is_some_and(|own| !own.is_disjoint(slots))
+            new.location.slots.get(service).is_some_and(|own| !own.is_disjoint(slots))
         })
     },
     // The data of a retired source is covered again.
-    |_, old, new| old.node == new.node,
+    |_, old, new| old.node == new.location.node,
+    // Another node reads the storage that all nodes share.
+    |_, old, new| old.is_external && matches!(new.site, DataSite::Shared(_)),
 ];
 
 /// Belongs in the batch that completes a move or a restore. The source of the data that it replaces

@@ -30,7 +30,10 @@ pub fn find_fixed_host(
     let own = SpecConstraints::of(spec);
     let project_tie = read_project_node(state, own).and(own.node_tie());
     let follows_data = is_tied(state, spec)
-        && coverage.covered.iter().any(|data| data.location.slots.contains_key(&spec.name));
+        && coverage
+            .covered
+            .iter()
+            .any(|data| !data.location.is_external && data.location.slots.contains_key(&spec.name));
 
     let fixed = own.texts.iter().filter(|text| {
         let is_hostname_tie = follows_data && resolve_tie(state, own, text).is_some();

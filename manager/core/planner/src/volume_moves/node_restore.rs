@@ -66,8 +66,10 @@ fn list_lost_data(state: &State, node: NodeId) -> BTreeSet<&str> {
         }
     }
 
-    // Only the backups know the data without a claim, such as that of a global service.
-    let current = state.backups().sources().filter(|source| !source.is_retired);
+    // Only the backups know the data without a claim, such as that of a global service. External
+    // storage is not lost with the node that has read it.
+    let current =
+        state.backups().sources().filter(|source| !source.is_retired && !source.is_external());
     for location in current.filter_map(|source| source.location()) {
         if is_gone && location.node == node && find_copy(state, &location.name, node).is_none() {
             names.insert(location.name.as_str());
@@ -125,6 +127,10 @@ fn add_restores(
             Omission::NoBackup => plan
                 .obstacles
                 .push(format!("{name} has no current backup: give it up with {forget}")),
+            Omission::External => plan.obstacles.push(format!(
+                "{name} belongs to a plugin: get its files with `swarm volume restore --from \
+                 {host} --as NEW_VOLUME {name}`, and let its task start with {forget}"
+            )),
             Omission::HasPeers => plan.obstacles.push(format!(
                 "{name} belongs to a member whose peers are newer than the backup: let it copy \
                  their data with {forget}, or run {restore} if no peer has that data"
@@ -173,6 +179,8 @@ enum Omission {
     /// Its service is global, or accepts the loss. A restore would replace the data of another node.
     NotMissed,
     NoBackup,
+    /// No restore writes the volume of a plugin.
+    External,
     /// A restore would take the other members back in time, or make this one forget its votes.
     HasPeers,
     /// Its slot has not left the node because of this loss.
@@ -189,6 +197,10 @@ fn list_restored_data(group: RestoreGroup<'_>, name: &str) -> Result<Vec<String>
     let is_global = !users.is_empty() && users.iter().all(|user| user.number == 0);
     if is_global {
         return Err(Omission::NotMissed);
+    }
+
+    if group.readable_backup(name).is_some_and(|source| source.is_external()) {
+        return Err(Omission::External);
     }
 
     let related =

@@ -72,10 +72,10 @@ pub fn plan_data_recovery(state: &State, now: Timestamp) -> Vec<Change> {
         }
     }
 
-    let restorable = state
-        .backups()
-        .sources()
-        .filter(|source| !source.is_retired && !source.snapshots.is_empty());
+    // External storage outlasts the hosts, so its tasks start on the files that it has.
+    let restorable = state.backups().sources().filter(|source| {
+        !source.is_retired && !source.is_external() && !source.snapshots.is_empty()
+    });
     for location in restorable.filter_map(|source| source.location()) {
         // One backup serves all replicas.
         let mut automatic = automatic.clone();

@@ -78,7 +78,13 @@ impl<'a> RestoreGroup<'a> {
             .map(|(_, copy)| copy)
     }
 
+    /// Returns the backup that may take the place of the data. External storage has none.
     pub(super) fn backup(self, name: &str) -> Option<&'a BackupSource> {
+        self.readable_backup(name).filter(|source| !source.is_external())
+    }
+
+    /// Returns the backup that may fill a new volume.
+    pub(super) fn readable_backup(self, name: &str) -> Option<&'a BackupSource> {
         let source = backup_of(self.state, name, self.origin)?;
         let has_same_home = Self::of(self.state, name, self.origin).home == self.home;
         has_same_home.then_some(source)
@@ -168,7 +174,8 @@ impl<'a> RestoreGroup<'a> {
         };
 
         let path = Path::new(name);
-        let current = self.state.backups().sources().filter(|source| !source.is_retired);
+        let sources = self.state.backups().sources();
+        let current = sources.filter(|source| !source.is_retired && !source.is_external());
         current
             .filter_map(|source| source.location())
             .filter(|other| other.node == own.node)
@@ -284,7 +291,7 @@ impl<'a> RestoreGroup<'a> {
         restored: &BTreeSet<String>,
         at: Option<Timestamp>,
     ) -> Option<RestoredSnapshot> {
-        let source = self.backup(name)?;
+        let source = self.readable_backup(name)?;
 
         // All replicas get one snapshot, whichever of them was frozen with its sidecar's volume.
         let mut related = self.written_with(name);

@@ -212,7 +212,17 @@ impl<'a> RestoreDraft<'a> {
         let is_current = |other: &&String| {
             !is_retired(other) || is_retired(name) || group.was_last_frozen_with(name, other)
         };
-        let current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
+        let mut current = BTreeSet::from_iter(related.iter().filter(is_current).cloned());
+
+        // The other data of the tasks returns without their external storage.
+        if kind != RestoreKind::Beside {
+            let is_external =
+                |name: &str| group.readable_backup(name).is_some_and(BackupSource::is_external);
+            if is_external(name) {
+                return Err(VolumeError::ExternalStorage(name.to_owned()));
+            }
+            current.retain(|other| !is_external(other));
+        }
 
         let choose = |other: &String| {
             let snapshot = group.choose_snapshot(other, &current, request.at)?;
@@ -229,7 +239,8 @@ impl<'a> RestoreDraft<'a> {
                 idle_volume(state, volume)?;
             } else {
                 // A new record belongs to the stack of its backup.
-                let source = group.backup(if kind == RestoreKind::Beside { name } else { volume });
+                let source =
+                    group.readable_backup(if kind == RestoreKind::Beside { name } else { volume });
                 let stack = source.and_then(BackupSource::stack).unwrap_or_default();
                 stack.clone_into(&mut self.records.edit(volume).stack);
             }

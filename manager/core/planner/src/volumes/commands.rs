@@ -136,6 +136,11 @@ pub enum VolumeError {
     #[error("a volume {0} exists, or a service mounts that name: choose another one")]
     NameTaken(String),
     #[error(
+        "{0} is on network storage or belongs to a plugin, which no restore overwrites: \
+         restore it with `--as NEW_VOLUME`, and copy the files from there"
+    )]
+    ExternalStorage(String),
+    #[error(
         "the tasks of volume {volume} also need volume {other} on node {node}: \
          restore it there, and then run `swarm volume move`"
     )]

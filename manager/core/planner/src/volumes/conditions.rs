@@ -60,6 +60,7 @@ pub fn claimed_copies(state: &State) -> BTreeMap<NodeId, Vec<ClaimedCopy>> {
                 is_protected,
                 is_exclusive,
                 is_blank,
+                is_special_file: copy.is_some_and(|copy| copy.is_special_file),
             });
         };
 
@@ -185,7 +186,7 @@ pub fn record_conditions(
 ) -> Vec<Change> {
     let mut records = VolumeRecords::new(state);
 
-    for CopyReport { name, recorded_at, condition, is_blank } in reports {
+    for CopyReport { name, recorded_at, condition, is_blank, is_special_file } in reports {
         let Some(volume) = state.volumes().named(name) else { continue };
         let Some(copy) = volume.copies.get(&node) else { continue };
 
@@ -215,6 +216,7 @@ pub fn record_conditions(
             copies.entry(node).and_modify(|copy| {
                 copy.condition = *condition;
                 copy.is_blank = is_blank;
+                copy.is_special_file = *is_special_file;
             });
         }
     }

@@ -75,11 +75,12 @@ pub fn advise_restore(state: &State, name: &str, node: NodeId) -> Option<String>
 
 /// Returns `None` if the node's copy has no backup.
 pub(crate) fn format_restore_command(state: &State, name: &str, node: NodeId) -> Option<String> {
-    let DataLocation { node: origin, hostname: host, .. } =
+    let DataLocation { node: origin, hostname: host, is_external, .. } =
         backup_of(state, name, node)?.location()?;
     let has_several = state.backups().sources_of(name).any(|(_, other)| other.node != *origin);
     let from = if has_several { format!(" --from {host}") } else { String::new() };
-    Some(format!("swarm volume restore {name}{from}"))
+    let beside = if *is_external { " --as NEW_VOLUME" } else { "" };
+    Some(format!("swarm volume restore {name}{from}{beside}"))
 }
 
 /// Returns the time of the last backup of the data that the task cannot reach. Of several volumes,

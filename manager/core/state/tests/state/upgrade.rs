@@ -48,6 +48,7 @@ fn source_of_shop() -> BackupSource {
         node: id(1),
         hostname: "n1".into(),
         slots: BTreeMap::new(),
+        is_external: false,
     };
     let id = BackupSourceId::from_random([1; 16]);
     BackupSource::new(id, BackupSubject::Data(location), Timestamp::default())

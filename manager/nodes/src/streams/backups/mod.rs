@@ -7,6 +7,7 @@
 mod deletions;
 pub(super) mod images;
 mod orders;
+mod probe;
 mod restorer;
 mod runner;
 mod transfer;
@@ -16,4 +17,6 @@ pub use orders::{
     BackupFuture, BackupOrder, BackupRunner, DataOrder, RepositoryOrder, ShareBudget,
     label_state_backup, write_state_backup,
 };
+pub use probe::probe_other_managers;
+pub(super) use probe::probe_own_access;
 pub use restorer::{RestoreOrder, VolumeRestorer};

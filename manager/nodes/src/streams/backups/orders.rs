@@ -17,7 +17,7 @@ use swarm_planner::backups::SpareShare;
 use swarm_state::{BackupRunKind, BackupSettings, SavedImage, State};
 use swarm_types::{
     Labels, NodeId, Timestamp,
-    backups::{BackupHeader, FORMAT, TRAILER, VERSION},
+    backups::{BackupHeader, BackupKey, BackupTarget, FORMAT, TRAILER, VERSION},
 };
 use tokio::sync::watch;
 
@@ -32,9 +32,13 @@ impl RepositoryOrder {
     /// Returns the order for an operation on the whole target, which needs no claim.
     #[must_use]
     pub fn for_target(settings: &BackupSettings) -> Self {
+        Self::for_address(settings.target.clone(), settings.key.clone())
+    }
+
+    pub(super) fn for_address(target: BackupTarget, key: BackupKey) -> Self {
         let repository = Repository {
-            target: settings.target.clone(),
-            key: settings.key.clone(),
+            target,
+            key,
             path: STATE_REPOSITORY.to_owned(),
             is_read_only: false,
             epoch: None,

@@ -79,7 +79,7 @@ impl DockerExecutor {
     async fn expire_volume(&self, name: &str, mountpoint: PathBuf) -> Result<(), ExecutorError> {
         // A slot with a label has taken the volume over, and its marker is not written yet.
         let protected = self.local_data().protected_volumes();
-        if protected.borrow().as_ref().is_some_and(|names| names.contains(name)) {
+        if protected.borrow().as_ref().is_some_and(|names| names.protects(name)) {
             return Ok(());
         }
 

@@ -58,7 +58,7 @@ pub(super) fn read_path(path: &Path, watch: Option<&WatchRequest>) -> io::Result
         return Ok(CopyObservation::Missing);
     };
     if !source.metadata.is_dir() && !source.metadata.is_file() {
-        return Ok(CopyObservation::Exempt);
+        return Ok(CopyObservation::SpecialFile);
     }
 
     match read_file_system_type(&source)?.as_deref() {

@@ -162,7 +162,10 @@ impl Disks {
                 };
                 let is_blank = !has_files && claim.is_blank.is_some();
                 let recorded_at = claim.recorded_at;
-                reports.push(CopyReport { name: claim.name, recorded_at, condition, is_blank });
+                reports.push(CopyReport {
+                    is_blank,
+                    ..CopyReport::new(claim.name, recorded_at, condition)
+                });
             }
 
             commit(world, record_conditions(&world.state, node, &reports, world.now));

@@ -1,6 +1,8 @@
 //! Tests what the backups cover, when they run, and that no failure costs an earlier snapshot.
 
 mod deletions;
+pub(super) mod external;
+mod first_run;
 mod floor;
 mod ownership;
 mod replication;
@@ -307,6 +309,35 @@ fn data_that_tasks_use_together_is_saved_together_and_before_the_state() {
     assert_eq!(leader.world.state.backups().active_runs().count(), 0);
     assert_eq!([(); 4].map(|()| leader.request("data").is_ok()), [true, true, true, false]);
     assert_eq!(leader.request("files"), Ok(()));
+}
+
+#[test]
+fn a_run_fails_for_the_data_that_loses_its_backups_meanwhile() {
+    let causes: [fn(&mut World); 2] = [
+        |world| {
+            world.remove("db");
+        },
+        |world| {
+            world.update("db", label(EXCLUDE_LABEL, "/data"));
+        },
+    ];
+    for cause in causes {
+        let mut leader = Leader::new(database(), "last=1");
+        leader.request("data").unwrap();
+
+        cause(&mut leader.world);
+        // The first pass retires the source.
+        leader.steps();
+        assert_eq!(leader.work_after(0), "state");
+        leader.steps();
+
+        let run = leader.world.state.backups().runs().next().unwrap();
+        assert!(run.ended_at.is_some());
+        assert!(matches!(run.results[&leader.source("data").id], Some(Err(_))), "{run:?}");
+
+        leader.work_after(HOUR);
+        assert_eq!(leader.world.state.backups().sources_of("data").count(), 0);
+    }
 }
 
 #[test]

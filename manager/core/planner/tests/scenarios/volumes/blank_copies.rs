@@ -10,7 +10,7 @@ use swarm_types::claims::{CopyCondition, CopyReport};
 fn report(world: &mut World, condition: CopyCondition, is_blank: bool) {
     let node = world.node_id("n1");
     let recorded_at = claimed_copies(&world.state)[&node][0].recorded_at;
-    let report = CopyReport { name: "data".into(), recorded_at, condition, is_blank };
+    let report = CopyReport { is_blank, ..CopyReport::new("data".into(), recorded_at, condition) };
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
 }
 

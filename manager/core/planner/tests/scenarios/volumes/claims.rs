@@ -37,8 +37,7 @@ fn problems(world: &World) -> Vec<String> {
 fn report(world: &mut World, node: &str, condition: CopyCondition) {
     let node = world.node_id(node);
     let claim = claimed_copies(&world.state)[&node][0].clone();
-    let report =
-        CopyReport { name: claim.name, recorded_at: claim.recorded_at, condition, is_blank: false };
+    let report = CopyReport::new(claim.name, claim.recorded_at, condition);
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
 }
 

@@ -525,3 +525,21 @@ fn a_restored_sticky_task_waits_for_excluded_data_until_its_node_is_removed() {
 
     assert_eq!(location(&mut world, "db.1"), "n2");
 }
+
+#[test]
+fn network_storage_returns_only_as_a_new_volume_and_holds_no_task() {
+    let spec = both(mount("data"), super::backups::external::included_nfs());
+    let mut world = saved(World::with_nodes(2).service_with("db", 1, spec));
+    assert!(restore(&mut world, of("files"), "").contains("no restore overwrites"));
+
+    assert_eq!(restore(&mut world, of("data"), ""), "data@n1#1 to n1");
+    assert!(restored(world).state.volumes().named("files").is_none());
+
+    let mut world = saved(World::with_nodes(1).service_with(
+        "web",
+        1,
+        super::backups::external::included_nfs(),
+    ));
+    let beside = RestoreRequest { beside: Some("copy"), ..of("files") };
+    assert_eq!(restore(&mut world, beside, ""), "files@n1#1 to n1");
+}

@@ -245,6 +245,7 @@ fn a_restored_state_takes_no_possible_target_of_a_later_move_for_a_leftover() {
         recorded_at: claimed_copies(&world.state)[&node][0].recorded_at,
         condition: swarm_types::claims::CopyCondition::Superseded(world.now),
         is_blank: false,
+        is_special_file: false,
     };
 
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
@@ -263,6 +264,7 @@ fn a_copy_that_was_replaced_after_the_restored_state_stays_a_newer_one() {
         recorded_at: claimed_copies(&world.state)[&node][0].recorded_at,
         condition: swarm_types::claims::CopyCondition::Superseded(world.now),
         is_blank: false,
+        is_special_file: false,
     };
     world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
 
@@ -319,6 +321,7 @@ fn a_possible_target_is_protected_while_the_source_is_silent() {
         recorded_at: claimed_copies(&world.state)[&source][0].recorded_at,
         condition: swarm_types::claims::CopyCondition::Superseded(world.now),
         is_blank: false,
+        is_special_file: false,
     };
     world.commit(Actor::Planner, record_conditions(&world.state, source, &[report], world.now));
     assert!(!needs_force(&world, "n2"), "the source has confirmed the move");

@@ -1,0 +1,101 @@
+//! Tests the backups of network storage and of the volumes of plugins.
+
+use super::*;
+use swarm_planner::volumes::{claimed_copies, record_conditions};
+use swarm_types::claims::{CopyCondition, CopyReport};
+use swarm_types::{Driver, VolumeOptions};
+
+const NFS: [(&str, &str); 2] = [("type", "nfs"), ("device", ":/export")];
+
+fn add_mount(mount: Mount) -> impl FnOnce(&mut ServiceSpec) {
+    |spec| spec.task_template.container_spec.get_or_insert_default().mounts.push(mount)
+}
+
+fn volume(driver: &str, options: &[(&str, &str)]) -> Mount {
+    let options = options.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let driver_config = Some(Driver { name: driver.into(), options });
+    Mount {
+        source: "files".into(),
+        target: "/files".into(),
+        volume_options: Some(VolumeOptions { driver_config, ..VolumeOptions::default() }),
+        ..Mount::default()
+    }
+}
+
+/// Mounts the volume `files`.
+pub(crate) fn included_nfs() -> impl FnOnce(&mut ServiceSpec) {
+    both(add_mount(volume("local", &NFS)), label(INCLUDE_LABEL, "/files"))
+}
+
+fn is_complete(world: &World) -> bool {
+    Coverage::of(&world.state).uncovered.iter().all(|data| !data.gap.is_omission())
+}
+
+#[test]
+fn a_writable_mount_is_missing_until_a_label_decides() {
+    for mount in [volume("local", &NFS), volume("nas", &[])] {
+        let reader = add_mount(Mount { read_only: true, ..mount.clone() });
+        assert!(is_complete(&World::with_nodes(1).service_with("web", 1, reader).settled()));
+
+        let mut world = World::with_nodes(1).service_with("web", 1, add_mount(mount)).settled();
+        assert_eq!((&*coverage(&world), is_complete(&world)), ("files=External", false));
+
+        world.update("web", label(INCLUDE_LABEL, "/files"));
+        assert_eq!(coverage(&world), "files@n1");
+
+        world.update("web", label(EXCLUDE_LABEL, "/files"));
+        assert_eq!(coverage(&world), "files=Excluded");
+    }
+}
+
+#[test]
+fn the_node_tells_a_share_from_a_socket() {
+    for (is_special_file, expected) in [(false, "/srv/peer=External"), (true, "/srv/peer=Host")] {
+        let bind = Mount {
+            kind: MountType::Bind,
+            source: "/srv/peer".into(),
+            target: "/peer".into(),
+            ..Mount::default()
+        };
+        let mut world = World::with_nodes(1).service_with("web", 1, add_mount(bind)).settled();
+
+        let node = world.node_id("n1");
+        let claim = claimed_copies(&world.state)[&node][0].clone();
+        let report = CopyReport {
+            name: claim.name,
+            recorded_at: claim.recorded_at,
+            condition: CopyCondition::Exempt,
+            is_special_file,
+        };
+        world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
+
+        assert_eq!(coverage(&world), expected);
+    }
+}
+
+#[test]
+fn shared_storage_has_one_repository_whichever_node_reads_it() {
+    let world = World::with_nodes(3).global_with("web", included_nfs());
+    let mut leader = Leader::new(world, "last=9");
+    assert_eq!(leader.work_after(DAY), "files, state");
+
+    let reader = leader.source("files").location().unwrap().hostname.clone();
+    leader.world.down(&reader);
+    leader.world.settle();
+
+    assert_eq!(leader.work_after(DAY), "files, state");
+    assert_eq!(leader.world.state.backups().sources_of("files").count(), 1);
+    assert_eq!(leader.source("files").snapshots.len(), 2);
+}
+
+#[test]
+fn storage_that_may_differ_is_saved_on_each_node() {
+    let per_node = [("type", "nfs"), ("device", ":/{{.Node.Hostname}}")];
+    for mount in [volume("local", &per_node), volume("disks", &[])] {
+        let spec = both(add_mount(mount), label(INCLUDE_LABEL, "/files"));
+
+        let world = World::with_nodes(2).global_with("web", spec).settled();
+
+        assert_eq!(Coverage::of(&world.state).covered.len(), 2);
+    }
+}
