@@ -65,7 +65,9 @@ impl CopyObservation {
         match self {
             Self::Path { is_empty } => Some(is_empty),
             Self::Volume(directory) => Some(directory.is_empty),
-            Self::Missing | Self::Importing | Self::Exempt | Self::Hidden => None,
+            Self::Missing | Self::Importing | Self::Exempt | Self::SpecialFile | Self::Hidden => {
+                None
+            }
         }
     }
 }

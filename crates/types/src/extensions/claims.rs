@@ -267,18 +267,6 @@ pub fn concurrent_slots(spec: &ServiceSpec) -> u64 {
     of_service.or(of_job).unwrap_or(1)
 }
 
-/// Returns the mounts for whose files the slots of a service wait although no label makes it
-/// sticky.
-#[must_use]
-pub fn default_waits(spec: &ServiceSpec) -> Vec<&Mount> {
-    if sticky_label(&spec.labels).is_some() {
-        return Vec::new();
-    }
-
-    let awaited = DataClaim::of_spec(spec).filter(|claim| claim.belongs_to_slot(spec, spec));
-    awaited.map(|claim| claim.mount).collect()
-}
-
 /// Returns the paths in [`SHARED_LABEL`] or [`DISPOSABLE_LABEL`].
 pub fn declared_targets<'a>(
     labels: &'a Labels,

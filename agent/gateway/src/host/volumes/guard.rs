@@ -29,6 +29,7 @@ use swarm_tasks::{
     executor::{ProtectedVolumes, VolumeClaims},
     volumes::{Retention, VolumeRetention},
 };
+use swarm_types::anonymous_volumes::KEPT_VOLUME_LABEL;
 use swarm_types::{ApiVersion, Timestamp};
 use swarm_volumes::{LABEL_DESTINATION, VolumeDirectory, measure_volume};
 use tokio::{
@@ -43,8 +44,6 @@ const MEASURE_TIME_MAX: Duration = Duration::from_secs(60);
 /// From this version on, a prune removes named volumes only with the filter `all`.
 const ALL_FILTER_API: ApiVersion = ApiVersion::new(1, 42);
 const LABEL_ANONYMOUS: &str = "com.docker.volume.anonymous";
-/// Marks a volume that the agent removes by itself when its time is over.
-const LABEL_KEPT: &str = "swarm.volume.kept";
 const UNKNOWN_CLAIMS: &str = "this node does not know which volumes its swarm needs: prune them \
     when it has reached a manager";
 const NO_ANONYMOUS_PRUNE: &str = "Docker Engine before 23 cannot prune only anonymous volumes: \
@@ -199,7 +198,7 @@ impl VolumeGuard {
         if self.protects(volume) {
             return Some(("the swarm needs it", None));
         }
-        if volume["Labels"][LABEL_KEPT] == "true" {
+        if volume["Labels"][KEPT_VOLUME_LABEL] == "true" {
             return Some(("a task has left files in it, and the agent removes it later", None));
         }
 

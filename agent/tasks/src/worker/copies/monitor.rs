@@ -139,7 +139,7 @@ impl CopyMonitor {
 
                     // The copy may have files by now.
                     if claim.is_blank == Some(true) {
-                        reports.insert(claim.name.clone(), report(claim, claim.condition, false));
+                        reports.insert(claim.name.clone(), report(claim, claim.condition));
                         NextCheck::Soon
                     } else if error.is_temporary() {
                         NextCheck::Soon

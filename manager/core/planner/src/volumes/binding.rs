@@ -408,10 +408,11 @@ impl SlotRequest<'_, '_> {
             return Binding::Blocked(VolumeObstacle::Canary { volume: name.clone() });
         }
 
-        // A cache with the label `false` starts anywhere, unless the operator has pinned its data.
         let is_sticky = names.iter().any(|name| self.records.is_sticky_data(name, spec))
             || self.records.has_sticky_data(self.owner);
-        if !is_sticky && accepts_loss(spec) {
+
+        // A cache with the label `false` starts anywhere, unless the operator has pinned its data.
+        if !is_sticky && accepts_loss(spec) && volumes.iter().all(|volume| !volume.is_pinned) {
             return Binding::Unbound;
         }
 

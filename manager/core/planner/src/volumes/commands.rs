@@ -89,8 +89,8 @@ pub enum VolumeError {
     NetworkStorage(String),
     #[error(
         "node {node} cannot run service {service}: scheduling constraints not satisfied; \
-         change them together with the label \
-         swarm.volume.sticky=true, and the task keeps running until you repeat the move"
+         change them with --detach, and a task that waits for its data keeps running until you \
+         repeat the move"
     )]
     Constrained { node: String, service: String },
     #[error(

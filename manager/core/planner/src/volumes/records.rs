@@ -162,7 +162,12 @@ impl<'a> VolumeRecords<'a> {
     /// Whether the slots of `owner` wait for the node of this data, even if it has no files.
     pub(crate) fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
         let record = self.get(name);
-        let is_held = record.is_some_and(|volume| volume.is_pinned || volume.move_id.is_some());
+        let is_held = record.is_some_and(|volume| {
+            // The label `false` frees pinned data, unless the task could meet an outdated copy.
+            let has_kept_copy = volume.copies.values().any(|copy| copy.state == CopyState::Kept);
+            let is_freed = accepts_loss(owner) && !has_kept_copy;
+            volume.move_id.is_some() || (volume.is_pinned && !is_freed)
+        });
         if is_held || is_sticky(self.state, owner) {
             return true;
         }

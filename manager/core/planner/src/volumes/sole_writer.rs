@@ -101,13 +101,13 @@ impl WriterCheck<'_> {
         let service = self.spec.name.clone();
         let host = copy.hostname.clone();
         let others = self.list_other_writers(name, copy);
-        if !others.is_empty() {
+        if !others.is_empty() && !self.has_written(name, copy) {
             // The file of a stack lists both services. `stack_files` guards a rename.
             let stack = stack_of(&self.spec.labels);
             let is_in_one_file =
                 stack.is_some() && others.iter().any(|other| stack_of(&other.labels) == stack);
             let has_many = others.iter().any(|other| has_consent(self.records.state, other));
-            if is_in_one_file || has_many || self.has_written(name, copy) {
+            if is_in_one_file || has_many {
                 return Ok(());
             }
             return Err(SecondWriterError::OtherService { service, volume: name.to_owned(), host });

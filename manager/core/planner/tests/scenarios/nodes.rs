@@ -52,7 +52,8 @@ fn a_drain_never_gives_the_storage_of_a_slot_a_second_writer() {
         let mount =
             Mount { source: source.into(), target: "/data".into(), read_only, ..Mount::default() };
         let add_mount = |spec: &mut ServiceSpec| {
-            spec.task_template.container_spec.get_or_insert_default().mounts.push(mount)
+            spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
+            crate::world::label("swarm.volume.sticky", "false")(spec);
         };
         let mut world = World::with_nodes(2).service_with("db", replicas, add_mount).settled();
         world.drain("n1");

@@ -72,6 +72,15 @@ fn searched(mut world: World, nodes: &[&str]) -> World {
     world
 }
 
+/// Lets `db` change its node as one of several replicas would, and leave its data behind.
+fn as_replica_of_several(world: &mut World, change: impl FnOnce(&mut World)) {
+    world.scale("db", 2);
+    change(world);
+    world.settle_for(1);
+    world.scale("db", 1);
+    world.settle_for(1);
+}
+
 /// Runs `db.1` on n1.
 fn database() -> World {
     searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &[])
@@ -191,8 +200,8 @@ fn each_adopted_slot_starts_on_its_own_copy() {
 }
 
 #[test]
-fn other_services_move_as_in_docker_and_can_become_sticky_later() {
-    let mut world = World::with_nodes(2).service_with("db", 1, mount("data")).settled();
+fn replicas_that_share_a_name_move_and_can_become_sticky_later() {
+    let mut world = World::with_nodes(2).service_with("db", 2, mount("data")).settled();
     assert!(
         volume_warning(&world.state, &world.get("db").current.spec)
             .is_some_and(|warning| warning.contains("in data"))
@@ -312,7 +321,10 @@ fn only_lasting_local_volumes_have_records() {
         ),
         &[],
     );
-    assert_eq!(world.state.volumes().iter().len(), 0);
+    // Only its node knows whether a plugin keeps the files on that node.
+    let remote = world.state.volumes().named("remote").unwrap();
+    let users = Vec::from_iter(remote.copies.values().flat_map(|copy| copy.slots.keys()));
+    assert_eq!((world.state.volumes().iter().len(), users), (1, vec![&"plugin".to_owned()]));
     assert!(check_sticky_spec(&world.get("scratch").current.spec).is_err());
 }
 
@@ -610,13 +622,13 @@ fn a_drain_sees_an_idle_schedule_and_not_a_service_that_accepts_the_loss() {
 
 #[test]
 fn a_service_that_returns_before_its_sticky_partner_finds_their_data() {
-    for (last_label, expected) in [("true", "volume data is on node n3"), ("false", "n1")] {
+    for (last_label, expected) in [("true", "volume data is on node n3"), ("false", "n2")] {
         let mut world =
             searched(World::with_nodes(3).service_with("db", 1, sticky("data")), &["n3"]);
         world.update("db", label(STICKY_LABEL, last_label));
         world.settle();
         world.remove("db");
-        let mut world = world.settled().service_with("app", 1, mount("data"));
+        let mut world = world.settled().service_with("app", 2, mount("data"));
         assert_eq!(location(&mut world, "app.1"), "n3");
         world.drain("n3");
         assert!(location(&mut world, "app.1").starts_with(expected));

@@ -263,15 +263,12 @@ impl UnlabelledRun {
 
     /// The world has no admission, so this function asks its check.
     fn scale(&mut self, workload: Workload, number: u64) {
-        let has_two_writers = [Workload::Database, Workload::Dump]
-            .iter()
-            .all(|writer| self.is_deployed(*writer) && writer.source() == workload.source());
         let count = match workload {
             Workload::Job => return,
             Workload::Shards => number % 4,
             Workload::Cached => 2 + number % 5,
-            // The rule covers only data that one replica has filled alone.
-            _ if has_two_writers || !self.disks.has_files(workload.source()) => number % 2,
+            // The rule covers only data that one replica has filled.
+            _ if !self.disks.has_files(workload.source()) => number % 2,
             _ => number % 5,
         };
 
@@ -356,7 +353,8 @@ impl UnlabelledRun {
         let mounting_service = if workload == Workload::Primary { SIDECAR } else { service };
         let mounts = list_open_mounts(&self.world.state);
         let running = mounts.iter().filter(|mount| mount.service == mounting_service).count();
-        assert_eq!(running as u64, expected, "the tasks are:\n{}", self.world.tasks(service));
+        let tasks = self.world.tasks(mounting_service);
+        assert_eq!(running as u64, expected, "the tasks are:\n{tasks}");
     }
 
     fn list_deployed(&self) -> Vec<Workload> {

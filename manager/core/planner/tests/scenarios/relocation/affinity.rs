@@ -263,6 +263,7 @@ fn a_rival_may_take_the_node_of_data_that_its_task_must_leave() {
     world = world.service_with("db", 1, |spec| {
         mount(MountType::Volume, "data")(spec);
         constrain(&["node.labels.db==1"])(spec);
+        spec.labels.insert("swarm.volume.sticky".into(), "false".into());
     });
     world = world.settled().service_with("web", 1, never_with("db")).settled();
 

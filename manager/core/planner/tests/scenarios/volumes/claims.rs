@@ -254,15 +254,16 @@ fn a_migration_without_the_label_finds_a_filled_volume() {
 fn data_that_stays_behind_is_named_until_a_move_brings_it() {
     const LEFT: &str =
         "db.1 starts on another node without the data in data, which stays on node n1";
-    let mut world =
-        crowded(both(mount("data"), both(host_port(80), constrain(&["node.hostname==n1"]))));
-    assert!(start(&mut world, "data", "n2").unwrap_err().contains("together with the label"));
-    world.update("db", constrain(&["node.hostname==n2"]));
-    let forecast = preview_placement(&world.state, &[world.get("db").id]);
-    assert!(
-        forecast.data_warnings[0].1.starts_with(LEFT)
-            && forecast.data_warnings[0].1.contains("move --from n1 data n2")
-    );
+    let mut world = crowded(both(mount("data"), constrain(&["node.hostname==n1"])));
+    assert!(start(&mut world, "data", "n2").unwrap_err().contains("change them with --detach"));
+    as_replica_of_several(&mut world, |world| {
+        world.update("db", constrain(&["node.hostname==n2"]));
+        let forecast = preview_placement(&world.state, &[world.get("db").id]);
+        assert!(
+            forecast.data_warnings[0].1.starts_with(LEFT)
+                && forecast.data_warnings[0].1.contains("move --from n1 data n2")
+        );
+    });
     assert_eq!(location(&mut world, "db.1"), "n2");
     for is_cancelled in [true, false] {
         assert_eq!(problems(&world), [LEFT]);
@@ -283,7 +284,9 @@ fn data_that_stays_behind_is_named_until_a_move_brings_it() {
 #[test]
 fn no_move_is_advised_for_data_that_stayed_on_a_removed_node() {
     let mut world = crowded(both(mount("data"), constrain(&["node.hostname==n1"])));
-    world.update("db", constrain(&["node.hostname==n2"]));
+    as_replica_of_several(&mut world, |world| {
+        world.update("db", constrain(&["node.hostname==n2"]))
+    });
     assert_eq!(location(&mut world, "db.1"), "n2");
 
     world.remove_node("n1");
@@ -309,7 +312,7 @@ fn after_the_adoption_of_one_volume_the_task_advises_that_of_the_other() {
 #[test]
 fn a_copy_that_is_empty_or_forgotten_is_no_problem() {
     let mut world = crowded(bind("/srv/db"));
-    world.drain("n1");
+    as_replica_of_several(&mut world, |world| world.drain("n1"));
     assert_eq!(location(&mut world, "db.1"), "n2");
     for (condition, count) in
         [(CopyCondition::Empty, 0), (CopyCondition::Exempt, 0), (CopyCondition::Present, 1)]
@@ -416,8 +419,7 @@ fn a_failed_move_pins_nothing() {
     start(&mut world, "data", "n2").unwrap();
     world.commit(Actor::Operator, cancel_move(&world.state, "data", world.now).unwrap().1);
     world.settle();
-    world.down("n1");
-    assert_eq!(location(&mut world, "db.1"), "n2");
+    assert!(!world.state.volumes().named("data").unwrap().is_pinned);
 }
 
 #[test]
@@ -527,9 +529,10 @@ fn an_update_names_a_dropped_mount_and_a_first_start_that_it_interrupts() {
 }
 
 #[test]
-fn a_node_watches_for_other_writers_only_where_a_sticky_service_allows_none() {
+fn a_node_watches_for_other_writers_only_where_a_service_allows_none() {
     for (labels, is_exclusive) in [
-        (vec![], false),
+        (vec![], true),
+        (vec![(STICKY_LABEL, "false")], false),
         (vec![(STICKY_LABEL, "true")], true),
         (vec![(STICKY_LABEL, "true"), (WRITERS_LABEL, "many")], false),
     ] {

@@ -210,3 +210,16 @@ fn with_the_label_for_writers_the_new_replicas_join_the_copy() {
 
     assert_eq!(["db.1", "db.2", "db.3"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
 }
+
+#[test]
+fn the_label_also_frees_a_volume_that_an_adoption_has_pinned() {
+    let mut world = World::with_nodes(3);
+    let adoption = adopt_volume(&world.state, "data", world.node("n3"), "", world.now).unwrap();
+    world.commit(Actor::Operator, adoption);
+    let mut world = world.service_with("db", 1, both(mount("data"), label(STICKY_LABEL, "false")));
+    assert_eq!(location(&mut world, "db.1"), "n3");
+
+    world.down("n3");
+
+    assert_eq!(location(&mut world, "db.1"), "n1");
+}

@@ -65,6 +65,7 @@ fn the_node_tells_a_share_from_a_socket() {
             name: claim.name,
             recorded_at: claim.recorded_at,
             condition: CopyCondition::Exempt,
+            is_blank: false,
             is_special_file,
         };
         world.commit(Actor::Planner, record_conditions(&world.state, node, &[report], world.now));
