@@ -11,9 +11,8 @@ use std::io;
 use swarm_backup_job::{
     BackupProcess, Job, Operation, Report, Repository, STATE_REPOSITORY, program_path,
 };
-use swarm_planner::{
-    backups::{forget_missing_snapshots, plan_succession, recorded_states},
-    restored_nodes::FormerHosts,
+use swarm_planner::backups::{
+    FormerHosts, forget_missing_snapshots, plan_succession, recorded_states,
 };
 use swarm_state::State;
 use swarm_store::blocking;

@@ -28,8 +28,8 @@ use std::{
 use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
 use swarm_planner::{
-    backups::plan_wait_for_managers,
-    restored_nodes::{FormerHosts, plan_restored_nodes},
+    backups::{FormerHosts, plan_wait_for_managers},
+    restored_nodes::plan_restored_nodes,
 };
 use swarm_protocol::{Call as _, calls};
 use swarm_raft::{Member, RaftNode, StateSnapshot};

@@ -7,14 +7,13 @@
 //!
 //! The timestamps of nodes and networks are not corrected. Their skew only postpones a cleanup.
 
-use crate::{plan::CHANGES_PER_PASS_MAX, predicates::is_unplaced, slots::ServiceView};
+use crate::{
+    plan::CHANGES_PER_PASS_MAX, predicates::is_unplaced, slots::ServiceView,
+    specs::defaults::SKEW_MAX,
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{Change, Object, Rollout, Service, State, Task};
 use swarm_types::{ServiceId, Timestamp};
-
-/// A skew up to this value is not corrected. It extends each running delay by at most the same
-/// time.
-pub(crate) const SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// Subtracts `skew` from future timestamps. Returns the changes for one pass, or none if no
 /// timestamp needs correction.

@@ -8,7 +8,7 @@ use crate::{
     },
     allocator::{addresses, lost_holders::is_reclaimable, networks},
     attachments::reap_attachments,
-    clock_skew::{SKEW_MAX, correct_timestamps, rollout_written_at, task_written_at},
+    clock_skew::{correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
     join_timeout::remove_overdue,
     kept_tasks::reboot::RebootExemptions,
@@ -33,7 +33,7 @@ use crate::{
     },
     sidecars::{ServiceQueue, mark_groups, serving::mark_awaiting_primaries},
     slots::{ServiceView, SlotKey, set_membership},
-    specs::{admission::SpecAdmission, template::Templates},
+    specs::{admission::SpecAdmission, defaults::SKEW_MAX, template::Templates},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

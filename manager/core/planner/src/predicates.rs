@@ -5,7 +5,8 @@ use std::{borrow::Cow, sync::Arc};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
     Availability, EndpointSpec, Labels, NodeDescription, NodeId, NodeState, PortConfig,
-    PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState, restart::RestartMode,
+    PublishMode, ROUTE_LABEL, ServiceSpec, SharedSpec, TaskSpec, TaskState, UpdateConfig,
+    UpdateOrder, UpdateState, fixed_addresses, restart::RestartMode,
 };
 
 /// Asks [`TaskState::is_desired`] about a stored task. Its observed state does not matter. An
@@ -150,6 +151,30 @@ pub(crate) fn is_ready(node: &Node) -> bool {
     node.api.status.state == NodeState::Ready
         && node.api.spec.availability == Availability::Active
         && !node.is_unresponsive()
+}
+
+pub(crate) fn is_rolling_back(service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|u| u.state == UpdateState::RollbackStarted)
+}
+
+/// Returns the configuration of the running rollback, or else that of an update.
+pub(crate) fn active_update_config(service: &Service) -> Option<&UpdateConfig> {
+    let spec = &service.current.spec;
+    if is_rolling_back(service) {
+        spec.rollback_config.as_ref()
+    } else {
+        spec.update_config.as_ref()
+    }
+}
+
+/// Whether a successor starts before its predecessor stops.
+pub(crate) fn starts_first(service: &Service) -> bool {
+    let order = active_update_config(service).and_then(|config| config.order);
+    order == Some(UpdateOrder::StartFirst) && !has_fixed_address(service)
+}
+
+pub(crate) fn has_fixed_address(service: &Service) -> bool {
+    !fixed_addresses(&service.current.spec.labels).is_empty()
 }
 
 pub(crate) fn restarts_in_place(service: &Service) -> bool {

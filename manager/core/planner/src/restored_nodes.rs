@@ -3,20 +3,10 @@
 //! For example, `swarm restore` runs at a new site. The backup lists n1 as ready, and `web.1` as
 //! running there. Neither holds until n1 has connected and reported.
 
-use crate::{predicates::is_on_node, volumes::withdraw_blank_reports};
+use crate::{backups::FormerHosts, predicates::is_on_node, volumes::withdraw_blank_reports};
 use std::sync::Arc;
 use swarm_state::{Change, Node, Object, State, Task};
 use swarm_types::{NodeState, TaskState, Timestamp, causes::NodeCauses};
-
-/// What the operator knows about the hosts of a backup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FormerHosts {
-    /// The leader waits for them, because a survivor has newer data.
-    MayReturn,
-    /// Their nodes are down at once. They stay members, so a host that returns after all stops its
-    /// tasks and shows its newer data.
-    Gone,
-}
 
 /// Apply it once to the state of a backup, before that gets a new node.
 #[must_use]

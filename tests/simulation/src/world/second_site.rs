@@ -31,8 +31,8 @@ use std::{
 };
 use swarm_manager::{ca::first_node, recovery::restore};
 use swarm_planner::{
-    backups::plan_succession,
-    restored_nodes::{FormerHosts, plan_restored_nodes},
+    backups::{FormerHosts, plan_succession},
+    restored_nodes::plan_restored_nodes,
 };
 use swarm_state::{Change, Object, State};
 use swarm_types::{

@@ -9,7 +9,7 @@ use super::{
     schedule::active_settings,
     sources::SourceDrafts,
 };
-use crate::cron::{ScheduleError, calendar::Calendar};
+use crate::cron::calendar::{Calendar, CalendarError};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{
     BackupRun, BackupRunKind, BackupSettings, BackupSource, BackupSubject, Change, Key, Object,
@@ -402,7 +402,7 @@ pub fn check_backup_spec(
 fn check_schedule(schedule: &str, timezone: &str) -> Result<(), BackupError> {
     match Calendar::parse(schedule, timezone) {
         Ok(calendar) if calendar.recurs() => Ok(()),
-        Err(ScheduleError::Timezone(name)) => Err(BackupError::Timezone(name)),
+        Err(CalendarError::Timezone(name)) => Err(BackupError::Timezone(name)),
         _ => Err(BackupError::Schedule(schedule.to_owned())),
     }
 }

@@ -62,8 +62,8 @@ pub use expiry::may_shorten_retention;
 pub use first_run::plan_first_run;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use ownership::{
-    OwnershipDecision, awaited_managers, decide_ownership, next_claim, plan_succession,
-    plan_wait_for_managers, record_ownership, recorded_states, target_owner,
+    FormerHosts, OwnershipDecision, awaited_managers, decide_ownership, next_claim,
+    plan_succession, plan_wait_for_managers, record_ownership, recorded_states, target_owner,
 };
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};

@@ -15,7 +15,6 @@ use super::{
     commands::{BackupError, put_settings},
     runs::{ENDED_RUNS_MAX, cancel_runs},
 };
-use crate::restored_nodes::FormerHosts;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{
     BackupSettings, BackupSnapshot, BackupSubject, Change, OtherSwarm, State, TargetOwnership,
@@ -27,6 +26,16 @@ use swarm_types::{
         status::BackupTargetOwner,
     },
 };
+
+/// What the operator knows about the hosts of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FormerHosts {
+    /// The leader waits for them, because a survivor has newer data.
+    MayReturn,
+    /// Their nodes are down at once. They stay members, so a host that returns after all stops its
+    /// tasks and shows its newer data.
+    Gone,
+}
 
 /// A swarm that has lost the target renews its notice this often.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(12 * 3600);

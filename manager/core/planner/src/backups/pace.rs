@@ -6,7 +6,7 @@
 //! pause doubles with each 50 further ones. It settles at about 650.
 
 use super::coverage::Coverage;
-use crate::clock_skew::SKEW_MAX;
+use crate::specs::defaults::SKEW_MAX;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_state::{BackupSource, BackupSubject};
 use swarm_types::{BackupSourceId, Timestamp};

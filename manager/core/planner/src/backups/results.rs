@@ -10,7 +10,7 @@ use super::{
     sources::SourceDrafts,
     steps::{BackupStep, StepAction, VERIFICATION_PARTS},
 };
-use crate::clock_skew::SKEW_MAX;
+use crate::specs::defaults::SKEW_MAX;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

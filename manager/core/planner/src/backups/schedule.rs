@@ -8,7 +8,7 @@ use super::{
     coverage::{Coverage, CoveredData},
     ownership::target_owner,
 };
-use crate::{clock_skew::SKEW_MAX, cron::calendar::Calendar};
+use crate::{cron::calendar::Calendar, specs::defaults::SKEW_MAX};
 use std::time::Duration;
 use swarm_state::{BackupAttempt, BackupSettings, BackupSource, State};
 use swarm_types::{Timestamp, backups::status::BackupTargetOwner};

@@ -7,7 +7,6 @@
 //! The time zones are compiled in, so managers of one release agree whatever their hosts have
 //! installed.
 
-use super::ScheduleError;
 use croner::{
     CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday,
     YEAR_UPPER_LIMIT,
@@ -33,6 +32,20 @@ const GAP_STEPS_MAX: u32 = 7500;
 /// Each date falls on each weekday within this many years.
 const CYCLE_YEARS: i32 = 40;
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CalendarError {
+    #[error(
+        "invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such \
+         as \"30 2 * * *\", or @daily"
+    )]
+    Expression(String),
+    #[error(
+        "unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as \
+         Europe/Berlin"
+    )]
+    Timezone(String),
+}
+
 pub(crate) struct Calendar {
     cron: Cron,
     zone: TimeZone,
@@ -40,13 +53,13 @@ pub(crate) struct Calendar {
 
 impl Calendar {
     /// Returns `None` unless the spec has a valid schedule.
-    pub(super) fn of(spec: &ServiceSpec) -> Option<Self> {
+    pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
         Self::parse(spec.labels.get(SCHEDULE_LABEL)?, timezone_of(spec)).ok()
     }
 
-    pub(crate) fn parse(expression: &str, timezone: &str) -> Result<Self, ScheduleError> {
+    pub(crate) fn parse(expression: &str, timezone: &str) -> Result<Self, CalendarError> {
         if expression.len() > EXPRESSION_BYTES_MAX || !expression.is_ascii() {
-            return Err(ScheduleError::Expression(format!(
+            return Err(CalendarError::Expression(format!(
                 "more than {EXPRESSION_BYTES_MAX} characters, or one that is not ASCII"
             )));
         }
@@ -61,15 +74,15 @@ impl Calendar {
                 parser.fixed_time_rule(rule).dom_and_dow(day || weekday)
             }
             [_] if expression.contains('@') => parser,
-            _ => return Err(ScheduleError::Expression("wrong number of fields".to_owned())),
+            _ => return Err(CalendarError::Expression("wrong number of fields".to_owned())),
         };
 
         let describe = |error: CronError| {
-            ScheduleError::Expression(error.to_string().trim_end_matches('.').to_lowercase())
+            CalendarError::Expression(error.to_string().trim_end_matches('.').to_lowercase())
         };
         let cron = parser.build().parse(expression).map_err(describe)?;
         let zone =
-            find_zone(timezone).ok_or_else(|| ScheduleError::Timezone(timezone.to_owned()))?;
+            find_zone(timezone).ok_or_else(|| CalendarError::Timezone(timezone.to_owned()))?;
         Ok(Self { cron, zone })
     }
 
@@ -90,7 +103,7 @@ impl Calendar {
     }
 
     /// Returns the newest occurrence that is not after `time`.
-    pub(super) fn last_until(&self, time: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn last_until(&self, time: Timestamp) -> Option<Timestamp> {
         self.cron.find_previous_occurrence(&self.to_local(time)?, true).ok()?.to_timestamp()
     }
 

@@ -1,6 +1,6 @@
 //! Rejects the specs whose schedule cannot work.
 
-use super::calendar::Calendar;
+use crate::cron::calendar::{Calendar, CalendarError};
 use crate::service_status::job_size;
 use swarm_state::Service;
 use swarm_types::{
@@ -15,18 +15,10 @@ const RETRIES_MAX: u64 = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    #[error(
-        "invalid label swarm.schedule ({0}): expected minute, hour, day, month and weekday, such \
-         as \"30 2 * * *\", or @daily"
-    )]
-    Expression(String),
+    #[error(transparent)]
+    Calendar(#[from] CalendarError),
     #[error("the schedule {0:?} never occurs")]
     Never(String),
-    #[error(
-        "unknown time zone {0:?} in the label swarm.schedule.timezone: expected a name such as \
-         Europe/Berlin"
-    )]
-    Timezone(String),
     #[error("a schedule needs the mode replicated-job or global-job")]
     Mode,
     #[error("the label {0} needs the label swarm.schedule")]

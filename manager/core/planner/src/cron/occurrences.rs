@@ -1,11 +1,9 @@
 //! Moves the cursor of a schedule with the leader's clock, and turns each due occurrence into a run
 //! or into a record of why it has none.
 
-use super::{
-    calendar::Calendar,
-    runs::{begin_run, record_skipped},
-};
-use crate::clock_skew::SKEW_MAX;
+use super::runs::{begin_run, record_skipped};
+use crate::cron::calendar::Calendar;
+use crate::specs::defaults::SKEW_MAX;
 use std::time::Duration;
 use swarm_state::ScheduleState;
 use swarm_types::{ServiceSpec, Timestamp, schedule::SchedulePolicy};

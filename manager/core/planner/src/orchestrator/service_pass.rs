@@ -4,8 +4,8 @@
 use super::{
     affinity::{OccupiedNodes, awaits_displaced_task},
     quorum::group::MemberGroup,
-    replacement::settings::is_rolling_back,
 };
+use crate::predicates::is_rolling_back;
 use crate::{
     dirty_set::DirtySlots,
     plan::CHANGES_PER_PASS_MAX,

@@ -6,6 +6,10 @@ use swarm_types::{
     restart::DEFAULT_RESTART_DELAY,
 };
 
+/// A clock skew up to this value is not corrected. It extends each running delay by at most the same
+/// time.
+pub(crate) const SKEW_MAX: Duration = Duration::from_secs(60);
+
 /// The time between the stop signal and SIGKILL.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The time for which an update monitors each new task.

@@ -6,7 +6,7 @@
 //! The cluster has no record of such a volume, so it pins no slot and has no backup.
 
 use super::anonymous::{has_lasting_slot, keeps_anonymous_volumes};
-use crate::{orchestrator::UpdateSettings, predicates::is_live};
+use crate::predicates::{is_live, starts_first};
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
 use swarm_types::{
@@ -65,7 +65,7 @@ fn may_start_first(state: &State, primary: &Task) -> bool {
     // A drain that is cancelled may place the successor beside the task that it was to move.
     let is_moving = primary.moving_until(primary.created_at).is_some();
     let service = primary.service_id.and_then(|id| state.service(id));
-    is_moving || service.is_some_and(|service| UpdateSettings::of(service).start_first)
+    is_moving || service.is_some_and(|service| starts_first(service))
 }
 
 /// Warns if an update gives the new tasks other volumes than the old ones have from their image.
@@ -77,7 +77,7 @@ pub(super) fn warn_of_image_volume(state: &State, service: &Service) -> Option<S
         ));
     }
 
-    let cause = if UpdateSettings::of(service).start_first {
+    let cause = if starts_first(service) {
         "with the order start-first the new tasks start"
     } else if changes_node_or_mounts(state, service) {
         "a task that changes its node, or gets a mount at that path, starts"

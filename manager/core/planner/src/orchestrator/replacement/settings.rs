@@ -3,7 +3,7 @@
 
 use crate::{
     planning_pass::PlanningPass,
-    predicates::awaits_verdict,
+    predicates::{active_update_config, awaits_verdict, has_fixed_address, starts_first},
     service_status::replicas,
     specs::defaults::{
         PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration,
@@ -12,9 +12,7 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_state::{Service, State, Task};
-use swarm_types::{
-    FailureAction, HealthConfig, Timestamp, UpdateOrder, UpdateState, fixed_addresses,
-};
+use swarm_types::{FailureAction, HealthConfig, Timestamp};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,9 +35,7 @@ pub struct UpdateSettings {
 impl UpdateSettings {
     pub fn of(service: &Service) -> Self {
         let spec = &service.current.spec;
-        let config =
-            if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
-        let config = config.clone();
+        let config = active_update_config(service).cloned();
         let parallelism = config.as_ref().map_or(UPDATE_PARALLELISM, |c| c.parallelism);
         let config = config.unwrap_or_default();
         let delay = duration(Some(config.delay)).unwrap_or_default();
@@ -72,8 +68,7 @@ impl UpdateSettings {
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
             failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
-            start_first: config.order == Some(UpdateOrder::StartFirst)
-                && !has_fixed_address(service),
+            start_first: starts_first(service),
             // The old task may take two periods: one for its open requests, and one after its stop
             // signal.
             progress_timeout: PROGRESS_DEADLINE
@@ -130,10 +125,6 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
 }
 
-fn has_fixed_address(service: &Service) -> bool {
-    !fixed_addresses(&service.current.spec.labels).is_empty()
-}
-
 /// Returns the time that the spec's health check needs to declare a healthy container unhealthy.
 /// The planner does not know the health check of the image.
 fn failure_detection_time(health: &HealthConfig) -> Duration {
@@ -141,8 +132,4 @@ fn failure_detection_time(health: &HealthConfig) -> Duration {
     let retries = u32::try_from(health.retries).ok().filter(|n| *n > 0).unwrap_or(HEALTH_RETRIES);
     let rounds = or(health.interval, HEALTH_INTERVAL).saturating_mul(retries);
     rounds.saturating_add(or(health.timeout, HEALTH_TIMEOUT))
-}
-
-pub(crate) fn is_rolling_back(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|u| u.state == UpdateState::RollbackStarted)
 }

@@ -4,16 +4,14 @@ use super::{
     dependencies::missing_dependencies,
     late_tasks::{is_late_task, is_unhealthy},
 };
+use crate::predicates::is_rolling_back;
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
     orchestrator::{
         causes::outdated::remaining_work,
         eligibility::is_excluded,
-        replacement::{
-            lost_files::mark_losses_of_rollback,
-            settings::{UpdateSettings, is_rolling_back},
-        },
+        replacement::{lost_files::mark_losses_of_rollback, settings::UpdateSettings},
         service_pass::ServicePass,
     },
     predicates::{is_created_by_update, is_desired, last_end},

@@ -2,8 +2,7 @@
 
 use super::*;
 use swarm_planner::{
-    restored_nodes::{FormerHosts, plan_restored_nodes},
-    volumes::withdraw_blank_reports,
+    backups::FormerHosts, restored_nodes::plan_restored_nodes, volumes::withdraw_blank_reports,
 };
 use swarm_types::claims::{CopyCondition, CopyReport};
 
