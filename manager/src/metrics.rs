@@ -17,12 +17,12 @@ use swarm_monitoring::{
 };
 use swarm_nodes::schedule_monitoring::add_schedule_metrics;
 use swarm_planner::{
-    accounting::device_statuses, rebalance::rebalance_status, service_status::service_status,
-    waiting::waiting_reason,
+    accounting::device_statuses, rebalance::rebalance_status, waiting::waiting_reason,
 };
 use swarm_protocol::calls;
 use swarm_raft::RaftNode;
 use swarm_raftlog::SnapshotError;
+use swarm_specs::service_status::service_status;
 use swarm_state::{Service, State};
 use swarm_store::{Leadership, Store, blocking, call::TextBody, call_handler::CallRouter as _};
 use swarm_types::{

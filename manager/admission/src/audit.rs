@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 use swarm_access::{ClientGroup, Denial, Principal, PrincipalName, View, expiry_cutoff};
-use swarm_planner::backups::{DumpCommand, SpecAuthor};
+use swarm_data::backups::{DumpCommand, SpecAuthor};
 use swarm_protocol::{Caller, Subject, node_stream::AccessRecord};
 use swarm_state::{Change, Cluster, Key, Object, State};
 use swarm_types::{

@@ -3,10 +3,8 @@
 //!
 //! A setting that is unsafe to ignore belongs in `unsupported.rs`.
 
-use swarm_planner::{
-    accounting::unresolved_affinities,
-    specs::{PREFERENCES_MAX, is_spread_descriptor},
-};
+use swarm_planner::accounting::unresolved_affinities;
+use swarm_specs::{PREFERENCES_MAX, is_spread_descriptor};
 use swarm_state::State;
 use swarm_types::{
     ContainerSpec, DRIVER_OVERLAY, ENGINE_NETWORKS, Extensions, Labels, NetworkAttachmentConfig,

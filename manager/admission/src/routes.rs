@@ -200,7 +200,7 @@ fn has_overlay(state: &State, spec: &ServiceSpec) -> bool {
         .networks
         .iter()
         .filter_map(|config| state.network(NetworkId::parse(&config.target).ok()?));
-    swarm_planner::predicates::needs_ingress(spec)
+    swarm_specs::predicates::needs_ingress(spec)
         || networks.any(|network| !network.spec.is_node_local())
 }
 
@@ -212,7 +212,7 @@ pub fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>>
         return Ok(Vec::new());
     }
 
-    swarm_planner::specs::parse_constraints(&proxy.constraints)?;
+    swarm_specs::parse_constraints(&proxy.constraints)?;
     if !proxy.enabled {
         return Ok(Vec::new());
     }

@@ -14,6 +14,7 @@ use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use std::fmt::Display;
 use swarm_access::{Denial, InvalidCredential, PolicyError};
+use swarm_data::volumes::{UnresolvedVolume, VolumeError};
 use swarm_deploy::RevisionError;
 use swarm_engine_api::{DecodeError, FilterError, QueryError};
 use swarm_nodes::streams::{EntryError, OpenError, locate::AmbiguousPrefix};
@@ -24,10 +25,9 @@ use swarm_planner::{
     cron::{RunError, ScheduleError},
     rebalance::RebalanceRunning,
     sidecars::SidecarError,
-    specs::ConstraintError,
-    volumes::{UnresolvedVolume, VolumeError},
 };
 use swarm_protocol::{NO_LEADER, headers};
+use swarm_specs::ConstraintError;
 use swarm_store::{BatchTooLarge, call::CallError, version_gate::FeatureUnavailable};
 use swarm_summary::SummaryError;
 use swarm_types::{
@@ -371,7 +371,7 @@ macro_rules! convert_errors {
 
 convert_errors! {
     DecodeError, QueryError, FilterError, LogsError, MalformedSpec, AmbiguousPrefix, PolicyError => BAD_REQUEST;
-    AffinityError, CanaryError, SidecarError, ScheduleError, UnresolvedVolume, swarm_planner::backups::BackupError => BAD_REQUEST;
+    AffinityError, CanaryError, SidecarError, ScheduleError, UnresolvedVolume, swarm_data::backups::BackupError => BAD_REQUEST;
     InvalidSpec, InvalidPayload, InvalidReference, MalformedLabel, ConstraintError => Rpc(InvalidArgument);
     BodyError { BodyError::TooLarge => Plain(StatusCode::PAYLOAD_TOO_LARGE) } => BAD_REQUEST;
     Box<BatchTooLarge> => Plain(StatusCode::PAYLOAD_TOO_LARGE);

@@ -16,7 +16,7 @@ pub(crate) struct ClaimTable(Arc<BTreeMap<NodeId, Arc<[ClaimedCopy]>>>);
 
 impl ClaimTable {
     pub(crate) fn build(state: &State) -> Self {
-        let by_node = swarm_planner::volumes::claimed_copies(state).into_iter();
+        let by_node = swarm_data::volumes::claimed_copies(state).into_iter();
         Self(Arc::new(by_node.map(|(node, claims)| (node, limit_claims(claims))).collect()))
     }
 

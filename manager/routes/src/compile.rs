@@ -1,7 +1,7 @@
 //! Finds the routes and the nodes of the proxy.
 
-use swarm_planner::specs::Constraint;
 use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
+use swarm_specs::Constraint;
 use swarm_state::{Event, Node, Object, State};
 use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec, access::Grants};
 

@@ -20,8 +20,8 @@ use swarm_acme::{
     schedule::{failure_at, issued_by, next_attempt},
     settings::{directory_url, is_internal},
 };
-use swarm_planner::service_status::service_status;
 use swarm_routing::{Backend, HIDDEN_NAME, Problem, Route};
+use swarm_specs::service_status::service_status;
 use swarm_state::{Certificate, Node, State};
 use swarm_template::human;
 use swarm_types::{

@@ -19,15 +19,13 @@ use swarm_access::{
     Denial,
     proofs::{MountProof, MoveProof, RestoreProof},
 };
+use swarm_data::backups::{ProgressWatch, WorkKind, WorkVerdict};
 use swarm_monitoring::volumes::MoveProgress;
 use swarm_nodes::streams::{
     backups::RestoreOrder,
     volumes::orders::{CopyError, CopyOrder, UndoOrder, VolumeCopier},
 };
-use swarm_planner::{
-    backups::{ProgressWatch, WorkKind, WorkVerdict},
-    volume_moves::end_copy_pass,
-};
+use swarm_planner::volume_moves::end_copy_pass;
 use swarm_state::{Batch, CopyState, Event, Key, RestoreKind, State, VolumeMove, VolumeRestore};
 use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, VolumeMoveId, backups::RESTORE_FAILURE, volumes::MovePhase};

@@ -4,12 +4,12 @@
 use super::driver::{Controller, LeaderTerm, PassResult};
 use futures_util::{StreamExt as _, stream};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
-use swarm_planner::volumes::{
+use swarm_data::volumes::{
     awaits_copy_search, awaits_volume_search, confirm_copies, end_copy_search,
     list_copies_to_confirm, prune_volume_records, record_search, release_unused_copies,
     volumes_to_search,
 };
+use swarm_nodes::streams::volumes::orders::{CopyError, VolumeCopier};
 use swarm_state::{Event, Object};
 use swarm_store::{ProposeError, Store};
 use swarm_types::{

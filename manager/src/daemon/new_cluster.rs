@@ -30,7 +30,7 @@ pub(super) async fn create_cluster(
 ) -> Result<()> {
     // The agent has checked all other settings. It cannot parse constraints.
     if let Some(proxy) = &init.request.spec.proxy {
-        swarm_planner::specs::parse_constraints(&proxy.constraints)
+        swarm_specs::parse_constraints(&proxy.constraints)
             .context("invalid constraint of the proxy")?;
     }
 

@@ -11,7 +11,7 @@ use std::io;
 use swarm_backup_job::{
     BackupProcess, Job, Operation, Report, Repository, STATE_REPOSITORY, program_path,
 };
-use swarm_planner::backups::{
+use swarm_data::backups::{
     FormerHosts, forget_missing_snapshots, plan_succession, recorded_states,
 };
 use swarm_state::State;

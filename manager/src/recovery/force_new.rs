@@ -23,8 +23,8 @@ use openraft::{
 };
 use std::{collections::BTreeMap, io, num::NonZeroUsize, path::Path, sync::Arc};
 use swarm_access::plan_suspension;
+use swarm_data::volumes::start_copy_search;
 use swarm_dispatcher::epoch_choice::{next_epoch, unix_time};
-use swarm_planner::volumes::start_copy_search;
 use swarm_protocol::FORCE_NEW_CLUSTER_MARKER;
 use swarm_raft::{Member, OpenError, RaftNode, TypeConfig, state_machine::LoadError};
 use swarm_raftlog::{Keys, LogId, RaftLog, SnapshotStore, Vote, log_id};

@@ -89,7 +89,7 @@ fn runnable_templates<'a>(
     let previous = if is_updating { service.previous.as_ref() } else { None };
     let of_tasks = state
         .tasks_of_service(service.id)
-        .filter(|task| swarm_planner::predicates::is_desired(task))
+        .filter(|task| swarm_specs::predicates::is_desired(task))
         .map(|task| task.spec);
 
     let specs = BTreeSet::from_iter(

@@ -25,12 +25,10 @@ use std::{
     sync::Arc,
     time::Instant,
 };
+use swarm_data::backups::{FormerHosts, plan_wait_for_managers};
 use swarm_dispatcher::epoch_choice;
 use swarm_pki::{CertStore, Credentials, NodeKey, RootBundle};
-use swarm_planner::{
-    backups::{FormerHosts, plan_wait_for_managers},
-    restored_nodes::plan_restored_nodes,
-};
+use swarm_planner::restored_nodes::plan_restored_nodes;
 use swarm_protocol::{Call as _, calls};
 use swarm_raft::{Member, RaftNode, StateSnapshot};
 use swarm_raftlog::{Vote, log_id};
@@ -153,7 +151,7 @@ pub fn start_epoch(
     })?;
 
     let Some(ClusterRestore { target, rehearsal, .. }) = request else { return Ok(()) };
-    apply(state, |state| swarm_planner::backups::plan_after_restore(state, target, now))?;
+    apply(state, |state| swarm_data::backups::plan_after_restore(state, target, now))?;
     apply(state, |state| swarm_planner::volume_moves::plan_data_recovery(state, now))?;
 
     match rehearsal {

@@ -4,8 +4,9 @@ use super::*;
 use crate::controllers::{autoscaler::AutoscaleController, driver::drive};
 use swarm_admission::stacks::step::advance_stack;
 use swarm_deploy::LeaderTime;
-use swarm_planner::{Planner, service_status::replicas};
+use swarm_planner::Planner;
 use swarm_protocol::usage::{NodeReport, RequestRates, UsageReport, UsageRequest};
+use swarm_specs::service_status::replicas;
 use swarm_state::Service;
 use swarm_store::sessions::OwnSessions;
 use swarm_types::{
@@ -114,7 +115,7 @@ async fn settle(world: &World) {
         let report = |task: &Arc<swarm_state::Task>| {
             let mut task = Arc::clone(task);
             let goal = task.desired_state.min(TaskState::Shutdown);
-            (swarm_planner::predicates::is_on_node(&task) && task.status.state < goal).then(|| {
+            (swarm_specs::predicates::is_on_node(&task) && task.status.state < goal).then(|| {
                 let reported = Arc::make_mut(&mut task);
                 reported.status.state = goal;
                 reported.status.timestamp = now;
@@ -123,9 +124,9 @@ async fn settle(world: &World) {
                 Change::update(Object::Task(task))
             })
         };
-        let volumes = swarm_planner::volumes::record_search(
+        let volumes = swarm_data::volumes::record_search(
             &state,
-            &swarm_planner::volumes::volumes_to_search(&state),
+            &swarm_data::volumes::volumes_to_search(&state),
             &Default::default(),
         );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();

@@ -33,7 +33,7 @@ const DOORS: &[Door] = &[
             "manager/core/state/src/backups.rs",
             "manager/core/state/src/volumes.rs",
             // Templates are immutable, so the door answers a question about them.
-            "manager/core/planner/src/specs/spec_diff.rs",
+            "manager/core/specs/src/spec_diff.rs",
             // The reports of agents.
             "manager/dispatcher/src/leader/mod.rs",
             "manager/dispatcher/src/leader/statuses.rs",

@@ -1,6 +1,7 @@
 //! Admits the label `swarm.autoscale`.
 
-use swarm_planner::{autoscale::autoscaled_count, service_status::replicas};
+use swarm_planner::autoscale::autoscaled_count;
+use swarm_specs::service_status::replicas;
 use swarm_state::Service;
 use swarm_types::{
     ServiceSpec,

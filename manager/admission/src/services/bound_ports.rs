@@ -22,7 +22,7 @@ pub(super) fn check_spec(spec: &ServiceSpec) -> ApiResult<()> {
         })
     };
     let networks = &spec.task_template.networks;
-    let obstacle = if swarm_planner::predicates::needs_ingress(spec) {
+    let obstacle = if swarm_specs::predicates::needs_ingress(spec) {
         "the ingress network; publish the other ports with mode=host, and give a service with a \
          route an overlay network"
     } else if networks.iter().any(|network| matches!(network.target.as_str(), "host" | "none")) {

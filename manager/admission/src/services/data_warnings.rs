@@ -4,11 +4,9 @@
 use crate::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
 use swarm_access::View;
+use swarm_data::volumes::{contested_sticky_data, group_claims, has_anonymous_data};
 use swarm_deploy::count_tasks;
-use swarm_planner::{
-    scheduler::{LastingObstacle, PlacementForecast, preview_placement},
-    volumes::{contested_sticky_data, group_claims, has_anonymous_data},
-};
+use swarm_planner::scheduler::{LastingObstacle, PlacementForecast, preview_placement};
 use swarm_state::{Change, State};
 use swarm_types::{ServiceId, ServiceSpec, access::stack_of, claims::DataClaim};
 

@@ -6,7 +6,7 @@
 
 use crate::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
-use swarm_planner::predicates::is_stop_final;
+use swarm_specs::predicates::is_stop_final;
 use swarm_state::{Guard, Key, Service, State, Table};
 use swarm_types::{
     FailureAction, GenericResource, Labels, ServiceSpec, SwarmSpec, UpdateState,

@@ -24,6 +24,9 @@ use swarm_access::{
     Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec,
     user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
 };
+use swarm_data::volumes::{
+    SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers, track_writers,
+};
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
     canary::{CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update},
@@ -36,9 +39,6 @@ use swarm_planner::{
     sidecars::{SidecarError, check_sidecar_pairs},
     unfinished_updates::{carry_over_update, list_fallbacks},
     volume_moves::end_renamed_homes,
-    volumes::{
-        SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers, track_writers,
-    },
 };
 use swarm_state::{Change, Guard, Key, Network, Object, Service, State, StoredSpec, Table};
 use swarm_types::{
@@ -822,8 +822,8 @@ pub fn check_labels(spec: &ServiceSpec, existing: Option<&Service>) -> ApiResult
     }
 
     swarm_planner::cron::check_schedule_spec(spec, existing, crate::now())?;
-    swarm_planner::volumes::check_sticky_spec(spec)?;
-    swarm_planner::backups::check_backup_spec(spec, existing)?;
+    swarm_data::volumes::check_sticky_spec(spec)?;
+    swarm_data::backups::check_backup_spec(spec, existing)?;
     check_canary_spec(spec)?;
 
     let newly_malformed = malformed.into_iter().find(|label| {
@@ -892,7 +892,7 @@ pub fn required_networks<'a>(
     let ids = spec.task_template.networks.iter().filter_map(|n| NetworkId::parse(&n.target).ok());
     let mut needed: Vec<&Arc<Network>> = ids.filter_map(|id| state.live_network(id)).collect();
 
-    if swarm_planner::predicates::needs_ingress(spec) {
+    if swarm_specs::predicates::needs_ingress(spec) {
         needed.push(state.ingress().ok_or(ApiError::failed_precondition(
             "service needs ingress network, but no ingress network is present",
         ))?);

@@ -3,11 +3,9 @@
 use super::templates;
 use crate::{ApiError, unsupported};
 use std::path::Path;
-use swarm_planner::{
-    sidecars::{check_sidecar_spec, complete_sidecar},
-    specs::parse_constraints,
-};
+use swarm_planner::sidecars::{check_sidecar_spec, complete_sidecar};
 use swarm_protocol::node_stream::TASK_SOCKET_TARGET;
+use swarm_specs::parse_constraints;
 use swarm_types::{
     ContainerSpec, EndpointMode, ReplicatedService, ServiceSpec,
     access::ServiceAccount,

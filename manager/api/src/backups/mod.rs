@@ -15,11 +15,11 @@ use swarm_admission::{
     resolve::ResolveError,
     status::{ApiResult, empty, json},
 };
-use swarm_health::{describe_backup_run, list_backups, shows_backup_source};
-use swarm_planner::{
+use swarm_data::{
     backups::{ForgetScope, accept_shrinkage, forget_backups, may_shorten_retention, request_run},
     volumes::has_backup_name,
 };
+use swarm_health::{describe_backup_run, list_backups, shows_backup_source};
 use swarm_state::{
     BackupRun, BackupRunKind, BackupSource, BackupSubject, Change, ExternalEffect, Guard, Key,
     Object, Table,

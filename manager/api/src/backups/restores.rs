@@ -15,13 +15,15 @@ use swarm_admission::{
     resolve,
     status::{ApiResult, json},
 };
-use swarm_planner::{
+use swarm_data::{
     backups::{awaited_managers, target_owner},
+    volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
+};
+use swarm_planner::{
     orchestrator::predict_file_losses,
     volume_moves::{
         RestoreRequest, StartedRestore, list_missing_data, plan_node_restore, start_restore,
     },
-    volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
 };
 use swarm_protocol::volumes::{check_name, replaced_volume_name};
 use swarm_state::{BackupSource, DataLocation, RestoreKind, State, VolumeMove};

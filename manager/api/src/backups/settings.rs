@@ -11,11 +11,11 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_backup_job::{Operation, Report};
+use swarm_data::backups::{self, BackupError, OwnershipDecision};
 use swarm_health::describe_backup_settings;
 use swarm_nodes::streams::backups::{
     BackupRunner as _, RepositoryOrder, observe_deletion_effect, probe_other_managers,
 };
-use swarm_planner::backups::{self, BackupError, OwnershipDecision};
 use swarm_state::{
     BackupSettings, Change, DeletionEffect, ExternalEffect, Guard, Key, State, Table,
     TargetOwnership,

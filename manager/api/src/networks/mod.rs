@@ -250,7 +250,7 @@ pub(crate) fn address_shortage_warnings(state: &State, id: ServiceId) -> Vec<Str
     let tasks = match (&spec.mode.replicated, &spec.mode.replicated_job) {
         (Some(replicated), _) => u128::from(replicated.replicas.unwrap_or(1)),
         (None, Some(job)) => {
-            let (concurrent, total) = swarm_planner::service_status::job_size(job);
+            let (concurrent, total) = swarm_specs::service_status::job_size(job);
             u128::from(concurrent.min(total))
         }
         (None, None) => state.node_count() as u128,

@@ -11,7 +11,7 @@ use swarm_admission::{
     resolve,
     status::ApiResult,
 };
-use swarm_planner::predicates::is_desired;
+use swarm_specs::predicates::is_desired;
 use swarm_state::{Change, Guard, Node, Object, State, Table};
 use swarm_store::Peer;
 use swarm_types::{

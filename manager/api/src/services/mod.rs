@@ -29,9 +29,8 @@ use swarm_engine_api::Filters;
 use swarm_planner::{
     canary::{canary_status, promote_canary},
     commands::remove_service,
-    service_status::service_status,
-    specs::{SpecConstraints, insert_defaults},
 };
+use swarm_specs::{SpecConstraints, insert_defaults, service_status::service_status};
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
 

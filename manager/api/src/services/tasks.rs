@@ -12,7 +12,8 @@ use swarm_admission::{
     status::{ApiResult, json, json_list},
 };
 use swarm_engine_api::Filters;
-use swarm_planner::{specs::is_up_to_date, waiting::prolong_restart};
+use swarm_planner::waiting::prolong_restart;
+use swarm_specs::is_up_to_date;
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskSpec, TaskState};
 

@@ -26,13 +26,13 @@ use swarm_admission::{
     stacks::staging::{ServiceStep, Staging, require_stack},
     status::{ApiResult, json},
 };
+use swarm_data::volumes::contested_sticky_data;
 use swarm_deploy::{
     ExposedPorts, PlannedStack, Surveys, add_route_ports, as_added, deploy_order, describe_removal,
     describe_service, plan_images, plan_project, replaces_task, takes_over,
 };
 use swarm_planner::{
     payloads::make_payload_current, quorum::forecast_deployment, scheduler::preview_placement,
-    volumes::contested_sticky_data,
 };
 use swarm_state::{Change, Object, Service, State};
 use swarm_types::{
@@ -378,7 +378,7 @@ impl DryRun<'_> {
                     .map(|container| (spec.name.clone(), container.image.clone())),
             );
             own_warnings.extend(
-                swarm_planner::volumes::volume_warning(state, spec)
+                swarm_data::volumes::volume_warning(state, spec)
                     .map(|warning| (service.id, warning)),
             );
             own_warnings.extend(

@@ -11,8 +11,8 @@ use swarm_admission::{
     resolve,
     status::{ApiResult, empty},
 };
+use swarm_data::volumes::{record_replacement, volume_users, volume_uses};
 use swarm_nodes::streams::volumes::{ProvenRequest, VolumeStream, list_volumes};
-use swarm_planner::volumes::{record_replacement, volume_users, volume_uses};
 use swarm_protocol::{
     Subject,
     volumes::{VolumeError, check_name},
@@ -117,7 +117,7 @@ fn require_not_newer(state: &State, name: &str, node: &Node) -> ApiResult<()> {
         Some(copy) if copy.is_newer() && copy.state == CopyState::Kept => {
             let volume = name.to_owned();
             let node = copy.hostname.clone();
-            Err(swarm_planner::volumes::VolumeError::NewerCopy { volume, node }.into())
+            Err(swarm_data::volumes::VolumeError::NewerCopy { volume, node }.into())
         }
         _ => Ok(()),
     }

@@ -11,9 +11,9 @@ use swarm_admission::{
     request::ApiRequest,
     status::{ApiResult, json},
 };
+use swarm_data::volumes::volume_users;
 use swarm_engine_api::Filters;
 use swarm_nodes::streams::volumes::{LIST_TIMEOUT, list_volumes, silent};
-use swarm_planner::volumes::volume_users;
 use swarm_protocol::{
     restriction::LABEL_VOLUME_OWNER,
     volumes::{ListedVolume, VolumeError},

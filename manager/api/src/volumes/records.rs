@@ -11,15 +11,15 @@ use swarm_admission::{
     resolve,
     status::{ApiResult, json},
 };
+use swarm_data::volumes::{
+    VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
+    require_known_age, require_not_older, volume_uses, warn_of_cut_off_node,
+    warn_of_forgotten_writer,
+};
 use swarm_nodes::streams::volumes::{list_volumes, name_filters};
 use swarm_planner::{
     orchestrator::predict_file_losses,
     volume_moves::{add_tie_return, cancel_move, start_move},
-    volumes::{
-        VolumeError, adopt_slot_volume, adopt_volume, forget_volume, move_status, newer_copies,
-        require_known_age, require_not_older, volume_uses, warn_of_cut_off_node,
-        warn_of_forgotten_writer,
-    },
 };
 use swarm_protocol::volumes::replaced_volume_name;
 use swarm_state::{Node, State, VolumeMove};

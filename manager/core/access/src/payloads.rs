@@ -6,7 +6,7 @@ use crate::{
     user_data::{check_canary_quota, check_within_grants},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_planner::predicates::is_stop_final;
+use swarm_specs::predicates::is_stop_final;
 use swarm_state::{Service, State, VersionContent};
 use swarm_types::{
     PIN_LABEL, PayloadId, ServiceSpec,

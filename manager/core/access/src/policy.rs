@@ -5,11 +5,9 @@ use crate::{
     quota::{format_amount, stack_usage},
 };
 use std::{collections::BTreeSet, path::Path};
-use swarm_planner::{
-    backups::share_of,
-    specs::{Constraint, ConstraintError},
-};
+use swarm_data::backups::share_of;
 use swarm_routing::is_host_granted;
+use swarm_specs::{Constraint, ConstraintError};
 use swarm_state::State;
 use swarm_types::{
     access::{Grant, GrantKind, Grants, QuotaResource, StackPolicy, StackPolicyUpdate},

@@ -8,11 +8,11 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{
-    autoscale::restored_count,
-    canary::canary_count,
-    pending_rollbacks::pending_rollback,
+    autoscale::restored_count, canary::canary_count, pending_rollbacks::pending_rollback,
+};
+use swarm_specs::{
+    SpecConstraints,
     service_status::{job_size, replicas},
-    specs::SpecConstraints,
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{

@@ -7,9 +7,11 @@ use swarm_planner::{
     canary::canary_policy,
     cron::{is_suspended, runs_on_update},
     orchestrator::UpdateSettings,
+};
+use swarm_specs::{
+    is_up_to_date,
     predicates::is_desired,
     service_status::{replicas, service_status},
-    specs::is_up_to_date,
 };
 use swarm_state::{Service, State};
 use swarm_types::{

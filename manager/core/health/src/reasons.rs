@@ -6,10 +6,8 @@ use crate::{
     usage::limits,
 };
 use swarm_access::{View, is_private_error};
-use swarm_planner::{
-    volumes::last_awaited_backup,
-    waiting::{SLOW_START, is_slow_start, waiting_reason},
-};
+use swarm_data::volumes::last_awaited_backup;
+use swarm_planner::waiting::{SLOW_START, is_slow_start, waiting_reason};
 use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{

@@ -3,10 +3,10 @@
 use crate::clean_exit::{CleanExit, is_missed, is_recycled};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{
+use swarm_planner::waiting::is_slow_start;
+use swarm_specs::{
+    is_up_to_date,
     predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable},
-    specs::is_up_to_date,
-    waiting::is_slow_start,
 };
 use swarm_state::{IdMap, State, Task};
 use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp};

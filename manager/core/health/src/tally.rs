@@ -11,7 +11,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_access::View;
-use swarm_planner::{
+use swarm_specs::{
     predicates::{is_desired, is_on_node},
     service_status::{job_size, replicas},
 };

@@ -13,7 +13,6 @@ use crate::{
         orphans::{OrphanDecision, orphan_decision},
         replacement::{address_handover::ADDRESS_TAKEN, stop::plan_orphaning},
     },
-    predicates::is_on_node,
 };
 use ipnet::IpNet;
 use std::{
@@ -21,6 +20,7 @@ use std::{
     net::IpAddr,
     sync::Arc,
 };
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{Attachment, Change, Guard, Key, Network, Object, State, Task};
 use swarm_types::{
     ContainerStatus, IdSource, NetworkAttachmentConfig, NetworkId, NodeId, SharedSpec, SpecId,

@@ -7,11 +7,9 @@
 //!
 //! The timestamps of nodes and networks are not corrected. Their skew only postpones a cleanup.
 
-use crate::{
-    plan::CHANGES_PER_PASS_MAX, predicates::is_unplaced, slots::ServiceView,
-    specs::defaults::SKEW_MAX,
-};
+use crate::{plan::CHANGES_PER_PASS_MAX, slots::ServiceView};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_specs::{defaults::SKEW_MAX, predicates::is_unplaced};
 use swarm_state::{Change, Object, Rollout, Service, State, Task};
 use swarm_types::{ServiceId, Timestamp};
 

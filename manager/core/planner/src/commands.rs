@@ -7,11 +7,10 @@ use crate::{
     canary::continue_or_start_canary,
     cron::follow_spec,
     orchestrator::{orphans::NODE_DELETED, replacement::stop::plan_orphaning},
-    predicates::is_on_node,
     rotations::raise_newest_versions,
-    specs::{defaults::duration, template::new_template},
 };
 use std::{sync::Arc, time::Duration};
+use swarm_specs::{defaults::duration, predicates::is_on_node, template::new_template};
 use swarm_state::{Change, Object, Service, State, StoredSpec};
 use swarm_types::{
     IdSource, JobStatus, NodeId, RegistryAuth, ServiceId, ServiceSpec, Timestamp, UpdateState,

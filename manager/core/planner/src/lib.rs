@@ -27,13 +27,11 @@
 //! - The planner never overcommits a node and never assigns a host port twice.
 //! - All causes together stop no more slots than the parallelism allows, so the service keeps its
 //!   capacity. With parallelism 1, a drain waits while an update has one slot down.
-//! - The date of a snapshot only advances, and a repository is marked before a backup writes to it,
-//!   so a stack can neither erase its history nor hide bytes from its share.
 //! - One batch places a task, its sidecars and the records of its data, including what it leaves
 //!   behind, so no election separates them.
 //!
 //! The planner has no clock, randomness or I/O: time and ids are arguments. The dispatcher decides
-//! whether a node is down.
+//! whether a node is down, and the crate `swarm-data` which nodes the data of a task allows.
 //!
 //! # Where to look
 //!
@@ -63,15 +61,8 @@
 //! - `kept_tasks/`: which tasks wait for their node, and which stay on it through a reboot.
 //! - `service_gap.rs`: whether the proxies hold the requests of a service that no task serves.
 //! - `revisions.rs`: whether a change of a service is a revision.
-//! - `volumes/`: the home of local data, its writers, and what the nodes must protect.
-//!   `missing_data.rs` holds the tasks of a restored cluster until their data is back.
 //! - `volume_moves/`: the phases of a move, and of a restore, which is a move from a backup.
 //!   `recovery.rs` places the data of a restored cluster.
-//! - `backups/`: which data gets a backup, when a run starts, its steps, and which snapshots stay.
-//!   `pauses.rs` decides whose labels count for shared data. `turns.rs` shares the leader and the
-//!   nodes between stacks, and `bounds.rs` limits the time of each step, move and restore.
-//!   `expiry.rs` dates each snapshot, `pace.rs` bounds their number, and `share.rs` the bytes of a
-//!   stack.
 //! - `cron/`: when a run of a job starts. `orchestrator/scheduled_job.rs` runs and judges its
 //!   tasks.
 //! - `autoscale/`: the count of a service, from samples that never enter the log.
@@ -89,13 +80,10 @@ mod planner;
 mod planning_pass;
 pub mod scheduler;
 pub mod sidecars;
-pub mod specs;
-pub mod volumes;
 
 // Changes and queries for the API and the dispatcher.
 pub mod attachments;
 pub mod autoscale;
-pub mod backups;
 pub mod canary;
 pub mod commands;
 pub mod cron;
@@ -108,7 +96,6 @@ pub mod revisions;
 pub mod rollbacks;
 pub mod rotations;
 pub mod service_gap;
-pub mod service_status;
 pub mod task_reports;
 pub mod unfinished_updates;
 pub mod volume_moves;
@@ -117,7 +104,6 @@ pub mod volume_moves;
 pub mod accounting;
 mod dirty_set;
 mod kept_tasks;
-pub mod predicates;
 mod slots;
 pub mod waiting;
 

@@ -2,8 +2,8 @@
 //!
 //! Invariant: what such a rollback needs stays: its quota, secrets, configs and networks.
 
-use crate::specs::spec_diff::is_up_to_date;
 use std::sync::Arc;
+use swarm_specs::spec_diff::is_up_to_date;
 use swarm_state::{Service, Stack, StackRevision, State};
 use swarm_types::{FailureAction, ServiceSpec, UpdateState};
 

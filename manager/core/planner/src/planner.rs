@@ -25,7 +25,6 @@ use crate::{
     },
     plan::{CHANGES_PER_PASS_MAX, Plan, Progress},
     planning_pass::PlanningPass,
-    predicates::{is_drained, is_on_node, is_unregistered},
     scheduler::{
         claims::claim_nodes,
         schedule,
@@ -33,12 +32,17 @@ use crate::{
     },
     sidecars::{ServiceQueue, mark_groups, serving::mark_awaiting_primaries},
     slots::{ServiceView, SlotKey, set_membership},
-    specs::{admission::SpecAdmission, defaults::SKEW_MAX, template::Templates},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
+};
+use swarm_specs::{
+    admission::SpecAdmission,
+    defaults::SKEW_MAX,
+    predicates::{is_drained, is_on_node, is_unregistered},
+    template::Templates,
 };
 use swarm_state::{Change, Event, Key, Node, Object, Service, State, Task};
 use swarm_types::{

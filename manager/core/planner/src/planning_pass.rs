@@ -7,15 +7,9 @@ use crate::{
     },
     dirty_set::DirtySet,
     kept_tasks::reboot::RebootExemptions,
-    predicates::{is_on_node, is_unplaced},
     revisions::record_revision,
     rollbacks::keep_rotations,
     slots::{ServiceView, SlotKey},
-    specs::{
-        admission::SpecAdmission,
-        template::{Template, Templates},
-    },
-    volumes::{obstacle::VolumeObstacle, records::VolumeRecords, writers::find_former_writer},
 };
 use smallvec::SmallVec;
 use std::{
@@ -23,6 +17,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
+};
+use swarm_data::volumes::{
+    obstacle::VolumeObstacle, records::VolumeRecords, writers::find_former_writer,
+};
+use swarm_specs::{
+    admission::SpecAdmission,
+    predicates::{is_on_node, is_unplaced},
+    template::{Template, Templates},
 };
 use swarm_state::{Change, Node, Object, Service, State, Task};
 use swarm_types::{IdSource, NodeId, ServiceId, SpecId, TaskId, Timestamp};

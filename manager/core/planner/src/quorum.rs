@@ -9,11 +9,10 @@ use crate::{
     orchestrator::quorum::{forecast::Operation, group::MemberGroup},
     payloads::plan_payloads,
     planner::Planner,
-    predicates::is_live,
-    service_status::replicas,
-    volumes::mounts::group_users,
 };
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_data::volumes::mounts::group_users;
+use swarm_specs::{predicates::is_live, service_status::replicas};
 use swarm_state::{Batch, Change, Key, Object, Service, State, Task};
 use swarm_types::{Actor, Availability, IdSource, NodeId, REBOOT_LABEL, ServiceId, Timestamp};
 

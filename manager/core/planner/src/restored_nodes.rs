@@ -3,8 +3,9 @@
 //! For example, `swarm restore` runs at a new site. The backup lists n1 as ready, and `web.1` as
 //! running there. Neither holds until n1 has connected and reported.
 
-use crate::{backups::FormerHosts, predicates::is_on_node, volumes::withdraw_blank_reports};
 use std::sync::Arc;
+use swarm_data::{backups::FormerHosts, volumes::withdraw_blank_reports};
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{Change, Node, Object, State, Task};
 use swarm_types::{NodeState, TaskState, Timestamp, causes::NodeCauses};
 

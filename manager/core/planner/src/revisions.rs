@@ -1,15 +1,13 @@
 //! Decides whether a change of a service is a revision, and how a revision ended.
 
-use crate::{
-    predicates::{is_desired, last_end},
-    rotations::{follow_rotations_again, rotated_version},
-    service_status::{job_size, service_status},
-    specs::{
-        defaults::{insert_defaults, normalized},
-        spec_diff::is_up_to_date,
-    },
-};
+use crate::rotations::{follow_rotations_again, rotated_version};
 use std::collections::BTreeSet;
+use swarm_specs::{
+    defaults::{insert_defaults, normalized},
+    predicates::{is_desired, last_end},
+    service_status::{job_size, service_status},
+    spec_diff::is_up_to_date,
+};
 use swarm_state::{RevisionOrigin, Service, ServiceRevision, State, StoredSpec};
 use swarm_types::{
     EndpointMode, FailureAction, PublishMode, ServiceSpec, TaskState, Timestamp, UpdateState,

@@ -7,9 +7,9 @@
 use crate::{
     revisions::{is_same_spec, service_revisions},
     rotations::{raise_newest_versions, rotated_version},
-    specs::template::new_template,
 };
 use std::sync::Arc;
+use swarm_specs::template::new_template;
 use swarm_state::{Change, Object, Service, ServiceRevision, State};
 use swarm_types::{
     IdSource, PIN_LABEL, PayloadVersionId, ServiceSpec, UpdateState,

@@ -8,15 +8,13 @@
 //! A successor that fits nowhere counts for a short time, because it may wait only for a port or a
 //! volume that another task is about to free.
 
-use crate::{
-    predicates::{
-        ended_by_itself, is_desired, is_live, is_node_gone, is_on_node, is_stop_final,
-        restarts_in_place,
-    },
-    slots::SlotKey,
-    volumes::mounts::slot_data,
-};
+use crate::slots::SlotKey;
 use std::collections::BTreeMap;
+use swarm_data::volumes::mounts::slot_data;
+use swarm_specs::predicates::{
+    ended_by_itself, is_desired, is_live, is_node_gone, is_on_node, is_stop_final,
+    restarts_in_place,
+};
 use swarm_state::{State, Task};
 use swarm_types::{ServiceId, TaskState};
 

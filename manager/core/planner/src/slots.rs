@@ -1,12 +1,12 @@
 //! Indexes the tasks of a service by slot. A slot is one replica: its current task and the history
 //! of that task.
 
-use crate::predicates::{awaits_handover, is_desired, is_unplaced};
 use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use swarm_specs::predicates::{awaits_handover, is_desired, is_unplaced};
 use swarm_state::Task;
 use swarm_types::{NodeId, TaskId};
 

@@ -1,10 +1,8 @@
 //! Checks the task statuses that agents report, and turns them into changes.
 
-use crate::{
-    orchestrator::replacement::stop::write_rejection,
-    specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
-};
+use crate::orchestrator::replacement::stop::write_rejection;
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
     Actor, CauseKind, NodeId, Resources, TaskCause, TaskId, TaskRestarts, TaskState, TaskStatus,

@@ -9,15 +9,13 @@
 //! - A write that changes no task neither restarts a running update nor changes its rollback.
 //! - Such a write resumes a paused update only if the tasks with the new spec work.
 
-use crate::{
-    orchestrator::UpdateSettings,
-    predicates::{is_live, is_unschedulable},
-    specs::{
-        spec_diff::{SpecDiff, has_current_spec},
-        template::new_template,
-    },
-};
+use crate::orchestrator::UpdateSettings;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::{
+    predicates::{is_live, is_unschedulable},
+    spec_diff::{SpecDiff, has_current_spec},
+    template::new_template,
+};
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{TaskState, Timestamp, UpdateState};
 

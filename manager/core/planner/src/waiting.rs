@@ -1,7 +1,7 @@
 //! Classifies waiting and restarted tasks for the metrics, the doctor and the clients.
 
-use crate::predicates::{ended_by_itself, is_desired};
 use std::{sync::Arc, time::Duration};
+use swarm_specs::predicates::{ended_by_itself, is_desired};
 use swarm_state::Task;
 use swarm_types::{CauseKind, TaskState, Timestamp, causes::Filter};
 

@@ -5,14 +5,14 @@ use crate::{NaturalOrder, Page, Parameters, SummaryError, tasks::task_name};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{View, resolve};
+use swarm_data::volumes::{has_anonymous_data, keeps_image_volumes, volume_uses};
 use swarm_health::node_name;
 use swarm_planner::{
     orchestrator::{describe_file_loss, has_container_files},
     quorum::{PlannedDrain, forecast_drain},
     scheduler::{DrainOutcome, preview_drain, preview_reboot},
-    specs::is_up_to_date,
-    volumes::{has_anonymous_data, keeps_image_volumes, volume_uses},
 };
+use swarm_specs::is_up_to_date;
 use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{
     NodeId, ServiceSpec, TaskId,

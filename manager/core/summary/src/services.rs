@@ -6,8 +6,10 @@ use crate::{
 };
 use serde::Serialize;
 use swarm_access::{View, resolve};
+use swarm_data::volumes::volume_uses;
 use swarm_health::{Health, image_name, limits, reservations};
-use swarm_planner::{cron::schedule_status, specs::SpecConstraints, volumes::volume_uses};
+use swarm_planner::cron::schedule_status;
+use swarm_specs::SpecConstraints;
 use swarm_state::Service;
 use swarm_types::{
     Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, ServiceSpec, Timestamp,

@@ -4,9 +4,10 @@ use crate::{Inputs, NaturalOrder, Page, Parameters, SummaryError, Usage};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use swarm_access::{View, resolve::ResolveError, stack_usage};
+use swarm_data::backups::share_of;
 use swarm_deploy::{stack_deployment, stack_history};
 use swarm_health::Health;
-use swarm_planner::{backups::share_of, revisions::service_revisions};
+use swarm_planner::revisions::service_revisions;
 use swarm_state::{Service, State};
 use swarm_types::{
     access::{StackStatus, stack_of},

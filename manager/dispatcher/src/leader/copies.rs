@@ -5,7 +5,7 @@
 
 use crate::now;
 use std::time::Duration;
-use swarm_planner::volumes::record_conditions;
+use swarm_data::volumes::record_conditions;
 use swarm_store::{ProposeError, Store, Update};
 use swarm_types::{Actor, NodeId, claims::CopyReport};
 use tokio::sync::mpsc;

@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use swarm_planner::volumes::withdraw_blank_reports;
+use swarm_data::volumes::withdraw_blank_reports;
 use swarm_protocol::{CloseReason, HostStanding, LeaderResponse};
 use swarm_state::{Change, Node, Object};
 use swarm_store::{Store, Update};

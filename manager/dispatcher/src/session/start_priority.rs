@@ -1,8 +1,9 @@
 //! Chooses the tasks that a busy node starts first: one replica of each service, and all tasks with
 //! data.
 
-use swarm_planner::{predicates::is_desired, service_status::replicas, volumes::group_claims};
+use swarm_data::volumes::group_claims;
 use swarm_protocol::StartPriority;
+use swarm_specs::{predicates::is_desired, service_status::replicas};
 use swarm_state::{State, Task};
 use swarm_types::{TaskState, claims::DataClaim};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use swarm_access::{Principal, View};
+use swarm_data::backups::list_shares;
 use swarm_metrics::{Exposition, LabelSet};
-use swarm_planner::backups::list_shares;
 use swarm_state::State;
 use swarm_types::{
     Timestamp,

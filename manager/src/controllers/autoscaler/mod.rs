@@ -127,7 +127,7 @@ async fn commit_decision(
 ) -> Option<Limit> {
     // The service may have become sticky after its last update, which then had no warning.
     if decision.to > decision.from
-        && let Some(warning) = swarm_planner::volumes::autoscale_warning(&state, &service)
+        && let Some(warning) = swarm_data::volumes::autoscale_warning(&state, &service)
     {
         decision.reason = format!("{}; {warning}", decision.reason);
     }

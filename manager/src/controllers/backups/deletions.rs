@@ -2,8 +2,8 @@
 
 use crate::controllers::driver::{Controller, LeaderTerm, PassResult};
 use std::{sync::Arc, time::Duration};
+use swarm_data::backups::{record_deletion_effect, target_owner};
 use swarm_nodes::streams::backups::{BackupRunner, observe_deletion_effect};
-use swarm_planner::backups::{record_deletion_effect, target_owner};
 use swarm_state::{Batch, Event, Key};
 use swarm_store::ProposeError;
 use swarm_types::{Actor, Version};

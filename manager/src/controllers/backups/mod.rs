@@ -12,17 +12,17 @@ use super::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use swarm_access::ClientGroup;
 use swarm_backup_job::{Operation, Repository, Snapshot};
+use swarm_data::backups::{
+    BackupError, BackupStep, Coverage, CoveredData, ProgressWatch, QUEUE_NOTICE, RunningStep,
+    StepAction, StepError, StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps,
+    find_long_waits, find_spare_shares, list_unmeasured_sources, next_steps, plan_backups,
+    record_step, snapshots_to_delete, target_owner,
+};
 use swarm_health::SlowBackup;
 use swarm_monitoring::backups::progress::BackupProgress;
 use swarm_nodes::streams::{
     backups::{BackupOrder, BackupRunner, RepositoryOrder, ShareBudget},
     volumes::orders::CopyError,
-};
-use swarm_planner::backups::{
-    BackupError, BackupStep, Coverage, CoveredData, ProgressWatch, QUEUE_NOTICE, RunningStep,
-    StepAction, StepError, StepOutput, VERIFICATION_PARTS, WorkVerdict, begin_steps,
-    find_long_waits, find_spare_shares, list_unmeasured_sources, next_steps, plan_backups,
-    record_step, snapshots_to_delete, target_owner,
 };
 use swarm_state::{
     BackupSettings, BackupSnapshot, Batch, Change, Event, Guard, Key, State, Table,

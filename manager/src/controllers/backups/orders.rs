@@ -4,11 +4,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof};
 use swarm_admission::audit::record_dump;
+use swarm_data::backups::{BackupStep, CoveredData, DumpCommand};
 use swarm_nodes::streams::{
     backups::{BackupOrder, DataOrder, RepositoryOrder, ShareBudget},
     volumes::orders::CopyError,
 };
-use swarm_planner::backups::{BackupStep, CoveredData, DumpCommand};
 use swarm_state::{Batch, State};
 use swarm_store::Store;
 use swarm_types::{Actor, Timestamp};

@@ -3,13 +3,13 @@
 use crate::controllers::driver::{Controller, LeaderTerm, PassResult};
 use std::{sync::Arc, time::Duration};
 use swarm_backup_job::Operation;
+use swarm_data::backups::{
+    OwnershipDecision, awaited_managers, decide_ownership, record_ownership, recorded_states,
+    target_owner,
+};
 use swarm_nodes::streams::{
     backups::{BackupRunner, RepositoryOrder},
     volumes::orders::CopyError,
-};
-use swarm_planner::backups::{
-    OwnershipDecision, awaited_managers, decide_ownership, record_ownership, recorded_states,
-    target_owner,
 };
 use swarm_state::{Batch, Event, Key, State};
 use swarm_store::{ProposeError, Store};

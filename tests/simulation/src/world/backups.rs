@@ -35,7 +35,7 @@ pub(super) fn enable(world: &mut World) -> Result<(), String> {
                 ownership: Default::default(),
                 deletion_effect: None,
             };
-            let changes = swarm_planner::backups::enable(
+            let changes = swarm_data::backups::enable(
                 &store.state(),
                 settings,
                 &[],

@@ -14,7 +14,7 @@ use super::{
 use crate::{client, data::write_sticky, host::volumes::SimulatedVolumes, topology::node_id};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::{service_status::replicas, specs::SpecConstraints};
+use swarm_specs::{SpecConstraints, service_status::replicas};
 use swarm_state::{CopyState, State, Task};
 use swarm_types::{
     Availability, NodeId, STACK_LABEL, TaskId, TaskState,

@@ -18,8 +18,8 @@ use std::{
     },
     time::Duration,
 };
-use swarm_planner::service_status::replicas;
 use swarm_protocol::Subject;
+use swarm_specs::service_status::replicas;
 use swarm_state::{Service, State};
 use swarm_types::{Payload, STACK_LABEL, TaskSpec, access::GrantKind, autoscale::AUTOSCALE_LABEL};
 

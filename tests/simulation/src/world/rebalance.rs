@@ -10,10 +10,8 @@ use crate::{
 };
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::{
-    predicates::{is_desired, is_on_node},
-    rebalance::{plan_rebalance, rebalance_status},
-};
+use swarm_planner::rebalance::{plan_rebalance, rebalance_status};
+use swarm_specs::predicates::{is_desired, is_on_node};
 use swarm_state::{State, Task};
 use swarm_types::{NodeState, TaskState, placement::NEVER_WITH_LABEL};
 

@@ -29,11 +29,9 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
+use swarm_data::backups::{FormerHosts, plan_succession};
 use swarm_manager::{ca::first_node, recovery::restore};
-use swarm_planner::{
-    backups::{FormerHosts, plan_succession},
-    restored_nodes::plan_restored_nodes,
-};
+use swarm_planner::restored_nodes::plan_restored_nodes;
 use swarm_state::{Change, Object, State};
 use swarm_types::{
     Availability, NodeState, RemoteManager, Role, Timestamp, backups::ClusterRestore,

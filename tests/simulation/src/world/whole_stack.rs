@@ -32,10 +32,8 @@ use std::{
     },
     time::Duration,
 };
-use swarm_planner::{
-    predicates::is_desired, rebalance::rebalance_status, service_status::replicas,
-    specs::is_up_to_date,
-};
+use swarm_planner::rebalance::rebalance_status;
+use swarm_specs::{is_up_to_date, predicates::is_desired, service_status::replicas};
 use swarm_state::{State, Task};
 use swarm_types::{
     Availability, Payload, STACK_LABEL, TaskState,

@@ -70,7 +70,7 @@ async fn a_canary_counts_in_the_quota_and_an_operator_cannot_end_it() {
         (
             restored.canary,
             restored.current.template,
-            swarm_planner::service_status::replicas(&restored)
+            swarm_specs::service_status::replicas(&restored)
         ),
         (None, stable.current.template, 3)
     );

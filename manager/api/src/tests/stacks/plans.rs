@@ -44,7 +44,7 @@ pub(super) async fn settle(world: &World) {
         let report = |task: &Arc<swarm_state::Task>| {
             let mut task = Arc::clone(task);
             let goal = task.desired_state.min(TaskState::Shutdown);
-            (swarm_planner::predicates::is_on_node(&task) && task.status.state < goal).then(|| {
+            (swarm_specs::predicates::is_on_node(&task) && task.status.state < goal).then(|| {
                 let reported = Arc::make_mut(&mut task);
                 reported.status.state = goal;
                 reported.status.timestamp = now;
@@ -61,9 +61,9 @@ pub(super) async fn settle(world: &World) {
             })
         };
 
-        let volumes = swarm_planner::volumes::record_search(
+        let volumes = swarm_data::volumes::record_search(
             &state,
-            &swarm_planner::volumes::volumes_to_search(&state),
+            &swarm_data::volumes::volumes_to_search(&state),
             &Default::default(),
         );
         let changes = state.tasks().filter_map(report).chain(volumes).collect();

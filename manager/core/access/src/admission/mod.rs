@@ -34,7 +34,7 @@ use crate::{
 use checker::{Checker, Origin, Risk, StackFile};
 use refusal::AdmissionRefusal;
 use std::sync::Arc;
-use swarm_planner::predicates::is_on_node;
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{State, Task};
 use swarm_types::{
     Labels, Mount, MountType, NetworkCreate, PayloadSpec, ROUTE_LABEL, ServiceSpec, StackPolicyId,

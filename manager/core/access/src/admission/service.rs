@@ -10,7 +10,7 @@ use super::{
 };
 use crate::grants::{Field, PortRange};
 use std::sync::Arc;
-use swarm_planner::specs::Constraint;
+use swarm_specs::Constraint;
 use swarm_state::{Network, Node, State};
 use swarm_types::{
     EndpointSpec, GenericResource, GlobalJob, GlobalService, Limits, NetworkAttachmentConfig,

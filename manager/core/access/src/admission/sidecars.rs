@@ -9,7 +9,7 @@
 use super::{Admission, refusal::AdmissionRefusal, service::check_placement};
 use crate::{Denial, View};
 use std::collections::BTreeSet;
-use swarm_planner::predicates::is_on_node;
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{Service, State};
 use swarm_types::{ServiceSpec, access::stack_of, sidecar::primary_name};
 

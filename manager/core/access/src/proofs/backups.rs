@@ -12,7 +12,7 @@ use super::{
 };
 use crate::Denial;
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::backups::{CoveredData, DumpCommand, PauseTerms, SpecAuthor};
+use swarm_data::backups::{CoveredData, DumpCommand, PauseTerms, SpecAuthor};
 use swarm_state::{Requester, State, Task};
 use swarm_types::{
     NodeId,

@@ -6,7 +6,7 @@
 use super::refusal::ProofRefusal;
 use crate::{Admission, Denial, Principal, View, grants::Field};
 use std::{collections::BTreeSet, marker::PhantomData};
-use swarm_planner::backups::SpecAuthor;
+use swarm_data::backups::SpecAuthor;
 use swarm_state::State;
 use swarm_types::{
     NodeId,

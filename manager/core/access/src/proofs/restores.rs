@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{Denial, Principal, StackNames, View, grants::Field};
 use std::collections::BTreeSet;
-use swarm_planner::{
+use swarm_data::{
     backups::SpecAuthor,
     volumes::{mounting_tasks, resolve_bound_volume},
 };

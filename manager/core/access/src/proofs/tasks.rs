@@ -9,7 +9,8 @@ use crate::{
     admission::{AccountLimit, check_task_entry, namespace_group},
     grants::Field,
 };
-use swarm_planner::{backups::SpecAuthor, specs::has_current_spec};
+use swarm_data::backups::SpecAuthor;
+use swarm_specs::has_current_spec;
 use swarm_state::{State, Task};
 use swarm_types::{
     MountType, NodeId, TaskId,
@@ -136,7 +137,7 @@ fn add_plain_volumes(volumes: &mut PlainVolumes, state: &State, task: &Task, nod
             task.slot,
         ),
     };
-    let mounts = swarm_planner::volumes::task_mounts(state, spec, task.slot, Some(node));
+    let mounts = swarm_data::volumes::task_mounts(state, spec, task.slot, Some(node));
 
     for mount in mounts.filter(|mount| mount.kind == MountType::Volume && !mount.source.is_empty())
     {

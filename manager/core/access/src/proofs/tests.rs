@@ -4,9 +4,9 @@
 use super::*;
 use crate::{Denial, Principal, View, user_data::USER_DATA_ADMISSION};
 use std::{fmt::Debug, sync::Arc, time::Duration};
+use swarm_data::backups::{self, Coverage, CoveredData, StepOutput};
 use swarm_planner::{
     Planner,
-    backups::{self, Coverage, CoveredData, StepOutput},
     commands::{new_service, update_service_with},
     volume_moves::{RestoreRequest, start_restore},
 };

@@ -10,10 +10,12 @@ use std::{
 use swarm_planner::{
     orchestrator::{UpdateSettings, tasks_per_slot},
     pending_rollbacks::pending_rollback,
+};
+use swarm_protocol::restriction::{EXPANDED_BYTES_MAX, is_node_grant};
+use swarm_specs::{
     predicates::{is_on_node, needs_ingress},
     service_status::job_size,
 };
-use swarm_protocol::restriction::{EXPANDED_BYTES_MAX, is_node_grant};
 use swarm_state::{Network, Object, Service, State, StoredSpec};
 use swarm_types::{
     EndpointMode, NetworkId, PayloadVersionId, SharedSpec, TaskSpec,

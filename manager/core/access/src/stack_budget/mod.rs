@@ -18,10 +18,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_planner::{
-    allocator::FreeAddresses,
-    predicates::{is_desired, needs_ingress},
-};
+use swarm_planner::allocator::FreeAddresses;
+use swarm_specs::predicates::{is_desired, needs_ingress};
 use swarm_state::{Key, Object, State, Task};
 use swarm_types::{
     NetworkId, PayloadId,

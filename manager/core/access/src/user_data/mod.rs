@@ -20,10 +20,11 @@ use crate::{
     Admission, Denial, Principal, View, check_budget, check_quota, check_sidecar_group,
     proofs::TaskProof,
 };
+use swarm_data::backups::SpecAuthor;
 use swarm_planner::{
-    backups::SpecAuthor, commands::update_service_with, payloads::due_payload_versions,
-    revisions::is_same_spec, service_status::job_size, specs::SpecAdmission,
+    commands::update_service_with, payloads::due_payload_versions, revisions::is_same_spec,
 };
+use swarm_specs::{SpecAdmission, service_status::job_size};
 use swarm_state::{Batch, Key, Service, State, StoredSpec, Task};
 use swarm_types::{
     Actor, PayloadVersionId, ServiceSpec, Timestamp,

@@ -5,7 +5,8 @@
 //! a node does. If no node has the label, it needs none.
 
 use std::collections::BTreeSet;
-use swarm_planner::{orchestrator::nodes_excluded_by_affinity, specs::SpecConstraints};
+use swarm_planner::orchestrator::nodes_excluded_by_affinity;
+use swarm_specs::SpecConstraints;
 use swarm_state::{Node, Service, State};
 use swarm_types::{Availability, NodeId, NodeState};
 

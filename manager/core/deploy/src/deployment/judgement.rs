@@ -7,7 +7,8 @@ use super::{
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{borrow::Cow, sync::Arc, time::Duration};
-use swarm_planner::{orchestrator::plan_job_cancellation, predicates::last_end};
+use swarm_planner::orchestrator::plan_job_cancellation;
+use swarm_specs::predicates::last_end;
 use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
 use swarm_types::{FailureAction, RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase};
 

@@ -5,10 +5,10 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 use swarm_health::{
     CleanExit, Reason, awaited_conditions, is_recycled, is_stopped_by_client, probation,
 };
-use swarm_planner::{
+use swarm_specs::{
+    is_up_to_date,
     predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
-    specs::is_up_to_date,
 };
 use swarm_state::{Service, State, Task, has_probed_primary};
 use swarm_types::{NodeId, TaskState, Timestamp, restart::RestartRules};

@@ -9,10 +9,10 @@ use crate::history::revision_of;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
 use swarm_health::{CleanExit, slot_holders};
-use swarm_planner::{
+use swarm_specs::{
+    is_up_to_date,
     predicates::{is_desired, is_unschedulable},
     service_status::replicas,
-    specs::is_up_to_date,
 };
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{

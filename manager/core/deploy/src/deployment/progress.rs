@@ -10,10 +10,8 @@ use crate::history::{count_of, revision_of, visible_stack};
 use std::borrow::Cow;
 use swarm_access::View;
 use swarm_health::Reason;
-use swarm_planner::{
-    canary::{canary_count, canary_tasks},
-    predicates::{is_desired, last_end},
-};
+use swarm_planner::canary::{canary_count, canary_tasks};
+use swarm_specs::predicates::{is_desired, last_end};
 use swarm_state::{DeploymentStep, Service, Stack, State};
 use swarm_types::deploy::{Deployment, Outcome, ServicePhase, ServiceProgress};
 

@@ -85,7 +85,7 @@ pub fn start_deployment(
     {
         changes.extend(cancel_jobs(state, &old.deployment, true));
     }
-    changes.extend(swarm_planner::volumes::accept_listed_writers(state, &options.services));
+    changes.extend(swarm_data::volumes::accept_listed_writers(state, &options.services));
 
     // A client may still wait for a deployment of a removed stack with this name. The log index has
     // passed all numbers of that stack.

@@ -15,6 +15,6 @@ pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bo
         BTreeSet::from_iter(fixed.map(|port| (port.protocol, port.published_port)))
     };
 
-    swarm_planner::volumes::contested_data(state, spec, holder).is_some()
+    swarm_data::volumes::contested_data(state, spec, holder).is_some()
         || !host_ports(spec).is_disjoint(&host_ports(holder))
 }

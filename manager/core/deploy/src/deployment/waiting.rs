@@ -6,7 +6,7 @@ use crate::{
     order::{DependencyGraph, awaits_completion},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_planner::predicates::is_on_node;
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{DeploymentStep, Stack, State, Task};
 use swarm_types::{
     NodeState, Timestamp,

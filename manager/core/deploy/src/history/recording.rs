@@ -95,9 +95,9 @@ impl<'a> History<'a> {
 
         // A rollback would start a renamed service beside the old one.
         let waits = |name: &str| {
-            self.state.service_named(name).is_some_and(|live| {
-                swarm_planner::volumes::awaits_unlisted_writer(self.state, live)
-            })
+            self.state
+                .service_named(name)
+                .is_some_and(|live| swarm_data::volumes::awaits_unlisted_writer(self.state, live))
         };
         revision.services.retain(|service| !waits(&service.spec.name));
 

@@ -1,7 +1,7 @@
 //! Says where the `ipv4_address` of a service does not hold yet.
 
 use std::net::IpAddr;
-use swarm_planner::{predicates::is_on_node, specs::postpones_fixed_addresses};
+use swarm_specs::{postpones_fixed_addresses, predicates::is_on_node};
 use swarm_state::{Key, Network, State};
 use swarm_types::{ServiceSpec, access::stack_of, fixed_addresses};
 

@@ -10,10 +10,8 @@ use super::{
     inventory::{Inventory, owner_name},
 };
 use std::path::Path;
-use swarm_planner::{
-    specs::SpecConstraints,
-    volumes::{has_anonymous_data, take_over_volumes},
-};
+use swarm_data::volumes::{has_anonymous_data, take_over_volumes};
+use swarm_specs::SpecConstraints;
 use swarm_state::Task;
 use swarm_types::{
     RestartCondition, ServiceSpec,

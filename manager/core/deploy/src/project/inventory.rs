@@ -12,10 +12,8 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::{Admission, Denial, View};
-use swarm_planner::{
-    specs::{Constraint, SpecConstraints},
-    volumes::{has_anonymous_data, slot_holders},
-};
+use swarm_data::volumes::{has_anonymous_data, slot_holders};
+use swarm_specs::{Constraint, SpecConstraints};
 use swarm_state::{State, Task, VolumeCopy};
 use swarm_types::{
     Labels, NodeId, STACK_LABEL, ServiceSpec, TaskId,

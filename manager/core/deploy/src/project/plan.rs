@@ -1,7 +1,7 @@
 //! Collects what the steps of the planning tell the operator and the state.
 
 use std::collections::BTreeMap;
-use swarm_planner::specs::has_current_spec;
+use swarm_specs::has_current_spec;
 use swarm_state::{Change, State};
 use swarm_types::TaskId;
 

@@ -5,7 +5,7 @@
 
 use super::mounts::{bound_path, mounts_of, source_of};
 use std::path::Path;
-use swarm_planner::specs::SpecConstraints;
+use swarm_specs::SpecConstraints;
 use swarm_state::State;
 use swarm_types::{
     Mount, ServiceSpec,

@@ -10,7 +10,7 @@ use super::{
     taken_volumes::{list_other_writers, may_share_node},
 };
 use std::collections::BTreeSet;
-use swarm_planner::specs::SpecConstraints;
+use swarm_specs::SpecConstraints;
 use swarm_types::{
     NodeId, ServiceSpec,
     autoscale::AUTOSCALE_LABEL,

@@ -398,7 +398,7 @@ impl World {
         self.seconds += 1;
         self.time.now = self.time.now.after(Duration::from_secs(1));
         for task in
-            self.state.clone().tasks().filter(|task| swarm_planner::predicates::is_on_node(task))
+            self.state.clone().tasks().filter(|task| swarm_specs::predicates::is_on_node(task))
         {
             self.job_tasks.extend(
                 task.job_iteration

@@ -2,7 +2,7 @@
 
 use super::visibility::{name_source, redact_backup_error};
 use swarm_access::View;
-use swarm_planner::backups::{Coverage, overdue_since, target_owner};
+use swarm_data::backups::{Coverage, overdue_since, target_owner};
 use swarm_state::{BackupAttempt, BackupSource, State};
 use swarm_template::human;
 use swarm_types::{

@@ -7,7 +7,7 @@ use super::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
-use swarm_planner::{
+use swarm_data::{
     backups::{Coverage, UncoveredImage, list_uncovered_images, next_run_at, target_owner},
     volumes::has_backup_name,
 };

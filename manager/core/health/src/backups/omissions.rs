@@ -3,10 +3,8 @@
 use super::faults::takes_backups;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
-use swarm_planner::{
-    backups::{Coverage, CoverageGap, list_uncovered_images},
-    volume_moves::{FixedHost, find_fixed_host},
-};
+use swarm_data::backups::{Coverage, CoverageGap, list_uncovered_images};
+use swarm_planner::volume_moves::{FixedHost, find_fixed_host};
 use swarm_state::{Service, State};
 use swarm_types::{NetworkId, ServiceSpec, access::stack_of, bound_ports::BoundPort};
 

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::reasons::to_sentence;
 use swarm_access::View;
-use swarm_planner::backups::Coverage;
+use swarm_data::backups::Coverage;
 use swarm_state::{BackupRun, BackupRunKind};
 use swarm_types::{
     BackupSourceId, Timestamp,

@@ -2,7 +2,7 @@
 
 use crate::{Observations, Problem};
 use std::time::Duration;
-use swarm_planner::backups::{awaited_managers, target_owner};
+use swarm_data::backups::{awaited_managers, target_owner};
 use swarm_state::OtherSwarm;
 use swarm_template::human;
 use swarm_types::{Finding, NodeId, Timestamp, backups::status::BackupTargetOwner};

@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use std::{cell::LazyCell, time::Duration};
-use swarm_planner::backups::{Coverage, list_shares, pause_between_backups};
+use swarm_data::backups::{Coverage, list_shares, pause_between_backups};
 use swarm_state::{BackupSource, State};
 use swarm_template::human;
 use swarm_types::{

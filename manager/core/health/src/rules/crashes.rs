@@ -3,7 +3,7 @@
 use crate::{
     Observations, Problem, Reason, has_container, health_output, reasons::describe_age, slot_key,
 };
-use swarm_planner::predicates::last_end;
+use swarm_specs::predicates::last_end;
 use swarm_state::Service;
 use swarm_types::TaskState;
 

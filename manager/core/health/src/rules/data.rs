@@ -2,7 +2,7 @@
 //! current one.
 
 use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
-use swarm_planner::volumes::{
+use swarm_data::volumes::{
     NewerCopy, UnsettledCopy, advise_restore, backup_of, newer_copies, unsettled_copies,
 };
 use swarm_state::{Service, State, Task};

@@ -6,11 +6,9 @@ use crate::{
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
-use swarm_planner::{
-    predicates::{ended_by_itself, is_unschedulable, last_end},
-    rollbacks::has_just_rotated,
-    volumes::volume_uses,
-};
+use swarm_data::volumes::volume_uses;
+use swarm_planner::rollbacks::has_just_rotated;
+use swarm_specs::predicates::{ended_by_itself, is_unschedulable, last_end};
 use swarm_state::{Service, State, Task};
 use swarm_types::{CauseKind, NodeId, Severity, Timestamp, UpdateState, causes::Filter};
 

@@ -6,14 +6,14 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_access::View;
+use swarm_data::volumes::move_status;
 use swarm_planner::{
     accounting::{device_statuses, unresolved_affinities},
     cron::runs_on_update,
     payloads::due_payload_versions,
-    predicates::ended_by_itself,
     rotations::rotated_version,
-    volumes::move_status,
 };
+use swarm_specs::predicates::ended_by_itself;
 use swarm_state::{Node, RestoreKind, Service, VolumeMove};
 use swarm_types::{
     NodeState, PIN_LABEL, TaskState, Timestamp,

@@ -4,11 +4,12 @@
 //! Invariant: a rule relates two services of one stack, or two without a stack. No label therefore
 //! reveals or blocks another stack.
 
-use crate::{specs::template::Template, volumes::records::VolumeRecords};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use swarm_data::volumes::records::VolumeRecords;
+use swarm_specs::template::Template;
 use swarm_state::{Service, State};
 use swarm_types::{
     NodeId, RestartCondition, ServiceId, ServiceSpec, access::stack_of, claims::DataClaim,

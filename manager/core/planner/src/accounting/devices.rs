@@ -5,8 +5,8 @@
 //! upgraded, and the container keeps what it has opened.
 
 use super::resources::GenericUsage;
-use crate::predicates::is_on_node;
 use std::collections::BTreeSet;
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{Node, State};
 use swarm_types::{
     GenericResource, NodeDevice,

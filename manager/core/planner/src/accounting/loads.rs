@@ -3,14 +3,14 @@
 //! A task is *staying* if it is desired and has no successor.
 
 use super::{affinities::Affinities, resources::GenericUsage};
-use crate::{
-    predicates::is_on_node,
-    specs::template::{HostPort, Template, Templates},
-};
 use std::{
     collections::{BTreeSet, HashMap},
     ops::Bound,
     sync::Arc,
+};
+use swarm_specs::{
+    predicates::is_on_node,
+    template::{HostPort, Template, Templates},
 };
 use swarm_state::{IdMap, Node, Task};
 use swarm_types::{GenericResource, NodeId, ServiceId, SpecId};

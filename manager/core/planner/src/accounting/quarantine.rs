@@ -6,13 +6,13 @@
 //! allocator uses them only if no other address is free, so the quarantine never blocks a task.
 //! The nodes then accept such an address only from its new owner, until the day is over.
 
-use crate::{predicates::is_end_unconfirmed, specs::defaults::ORPHANED_AFTER};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
     time::Duration,
 };
+use swarm_specs::{defaults::ORPHANED_AFTER, predicates::is_end_unconfirmed};
 use swarm_state::{Change, Key, Object, State, Task};
 use swarm_types::{NetworkId, Timestamp};
 

@@ -1,7 +1,7 @@
 //! Accounts for the discrete and named generic resources of a node.
 
-use crate::specs::template::GenericRequest;
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_specs::template::GenericRequest;
 use swarm_types::{GenericResource, NodeDevice};
 
 /// The generic resources that tasks hold on one node.

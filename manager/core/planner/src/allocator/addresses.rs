@@ -11,13 +11,13 @@ use super::reservations::{
 };
 use crate::accounting::quarantine::is_quarantined;
 use crate::planning_pass::PlanningPass;
-use crate::predicates::template_needs_ingress;
 use ipnet::IpNet;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
+use swarm_specs::predicates::template_needs_ingress;
 use swarm_state::{Attachment, Change, Network, Node, Object, State};
 use swarm_types::{NetworkId, NodeId, SharedSpec, Subnet, TaskSpec, Timestamp};
 

@@ -6,8 +6,8 @@
 
 use super::addresses::{allocate_addresses, families_of, required_networks};
 use crate::planning_pass::PlanningPass;
-use crate::predicates::is_ingress_port;
 use ipnet::IpNet;
+use swarm_specs::predicates::is_ingress_port;
 use swarm_state::State;
 use swarm_types::{
     Endpoint, EndpointMode, NetworkId, PortConfig, PortProtocol, PublishMode, ServiceId,

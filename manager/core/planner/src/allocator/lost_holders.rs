@@ -7,12 +7,10 @@
 
 use super::{addresses::allocate_task_addresses, slot_addresses::claim_before_placement};
 use crate::{
-    accounting::allocations::AddressHandover,
-    planning_pass::PlanningPass,
-    predicates::{is_desired, is_node_gone, is_on_node, is_stop_final},
-    slots::SlotKey,
+    accounting::allocations::AddressHandover, planning_pass::PlanningPass, slots::SlotKey,
 };
 use std::{sync::Arc, time::Duration};
+use swarm_specs::predicates::{is_desired, is_node_gone, is_on_node, is_stop_final};
 use swarm_state::{Attachment, Key, State, Task};
 use swarm_types::{ServiceId, SharedSpec, Timestamp};
 

@@ -5,12 +5,10 @@
 //! address on it. The allocator skips its VNI meanwhile, and its subnets while others are free. An
 //! operator may request both explicitly.
 
-use crate::{
-    pending_rollbacks::{ROLLBACK_HINT, list_rollback_users},
-    predicates::{is_node_gone, needs_ingress},
-};
+use crate::pending_rollbacks::{ROLLBACK_HINT, list_rollback_users};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::{net::Ipv6Addr, sync::Arc, time::Duration};
+use swarm_specs::predicates::{is_node_gone, needs_ingress};
 use swarm_state::{Change, Guard, Key, Network, Object, State, Table};
 use swarm_types::{
     IdSource, NetworkId, ServiceId, ServiceSpec, Subnet, TaskId, TaskState, Timestamp,

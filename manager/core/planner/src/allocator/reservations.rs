@@ -8,15 +8,15 @@
 //! address, as when its service has just become sticky.
 
 use crate::{
-    accounting::allocations::SlotAddresses,
-    kept_tasks::is_of_former_site,
-    planning_pass::PlanningPass,
-    predicates::{is_end_unconfirmed, is_stop_final, needs_ingress},
-    service_status::replicas,
-    slots::SlotKey,
-    volumes::mounts::{group_claims, is_sticky},
+    accounting::allocations::SlotAddresses, kept_tasks::is_of_former_site,
+    planning_pass::PlanningPass, slots::SlotKey,
 };
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use swarm_data::volumes::mounts::{group_claims, is_sticky};
+use swarm_specs::{
+    predicates::{is_end_unconfirmed, is_stop_final, needs_ingress},
+    service_status::replicas,
+};
 use swarm_state::{Key, Network, Service, ServiceSlot, State, Task};
 use swarm_types::{
     Labels, NetworkId, ServiceId, TaskState, access::stack_of, claims::DataClaim, fixed_addresses,

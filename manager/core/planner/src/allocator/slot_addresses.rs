@@ -22,13 +22,10 @@ use super::{
         may_choose_address, recorded_slots, service_slot,
     },
 };
-use crate::{
-    planning_pass::PlanningPass,
-    predicates::{is_desired, is_end_unconfirmed, is_node_gone, is_on_node},
-    slots::SlotKey,
-};
+use crate::{planning_pass::PlanningPass, slots::SlotKey};
 use ipnet::IpNet;
 use std::{net::IpAddr, sync::Arc};
+use swarm_specs::predicates::{is_desired, is_end_unconfirmed, is_node_gone, is_on_node};
 use swarm_state::{Attachment, Key, Network, State, Task};
 use swarm_types::{
     ADDRESS_LABEL, Labels, NetworkId, ServiceId, TaskId, TaskState, access::stack_of,

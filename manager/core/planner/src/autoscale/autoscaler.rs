@@ -1,8 +1,8 @@
 //! Turns the samples of one service into decisions.
 
 use super::demand::{Demand, UsageSample, measure_demand};
-use crate::service_status::replicas;
 use std::{collections::VecDeque, time::Duration};
+use swarm_specs::service_status::replicas;
 use swarm_state::{Service, State};
 use swarm_types::{
     Timestamp,

@@ -1,7 +1,7 @@
 //! Stores the count of an autoscaled service, and keeps it when the spec is replaced.
 
-use crate::service_status::replicas;
 use std::sync::Arc;
+use swarm_specs::service_status::replicas;
 use swarm_state::{Service, StoredSpec};
 use swarm_types::{
     ServiceSpec,

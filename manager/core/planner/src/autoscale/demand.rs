@@ -1,12 +1,12 @@
 //! Converts one sample to the number of replicas that would carry the load at the target.
 
-use crate::{
-    predicates::{is_live, is_unschedulable},
-    service_status::replicas,
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
+};
+use swarm_specs::{
+    predicates::{is_live, is_unschedulable},
+    service_status::replicas,
 };
 use swarm_state::{Service, State};
 use swarm_types::{

@@ -1,12 +1,11 @@
 //! Starts, promotes and rolls back a canary by changing its service.
 
 use super::{CanaryError, canary_count, canary_tasks, check_canary_spec, count_running_slots};
-use crate::{
-    allocator::endpoints::endpoint_after,
-    service_status::replicas,
-    specs::{defaults::UPDATE_MONITOR, spec_diff::SpecDiff, template::new_template},
-};
+use crate::allocator::endpoints::endpoint_after;
 use std::{sync::Arc, time::Duration};
+use swarm_specs::{
+    defaults::UPDATE_MONITOR, service_status::replicas, spec_diff::SpecDiff, template::new_template,
+};
 use swarm_state::{Canary, Change, Object, Service, State, StoredSpec, Task};
 use swarm_types::{TaskId, Timestamp, UpdateState, UpdateStatus, Version, canary::CanaryPolicy};
 

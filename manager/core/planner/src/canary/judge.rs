@@ -6,8 +6,9 @@ use super::{
     comparison::{Comparison, compare},
     count_running_slots, is_running,
 };
-use crate::{revisions::record_revision, specs::admission::SpecAdmission};
+use crate::revisions::record_revision;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_specs::admission::SpecAdmission;
 use swarm_state::{Batch, Change, Guard, Key, Object, Service, State, Task};
 use swarm_types::{Actor, NodeState, ServiceId, TaskId, Timestamp, canary::CanaryCounts};
 

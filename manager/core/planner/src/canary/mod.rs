@@ -20,8 +20,8 @@ pub(crate) use commands::{continue_or_start_canary, roll_back_canary};
 pub use judge::{CanaryJudge, ProxyReport};
 pub use status::canary_status;
 
-use crate::{predicates::is_desired, service_status::replicas, specs::spec_diff::has_current_spec};
 use std::collections::BTreeSet;
+use swarm_specs::{predicates::is_desired, service_status::replicas, spec_diff::has_current_spec};
 use swarm_state::{Service, State, Task};
 use swarm_types::{TaskState, UpdateState, canary::CanaryPolicy};
 

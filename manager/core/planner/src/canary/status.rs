@@ -4,7 +4,7 @@ use super::{
     ProxyReport, canary_count, canary_policy, canary_share, canary_tasks, count_running_slots,
     judge::{CanaryDecision, decide, healthy_tasks},
 };
-use crate::service_status::replicas;
+use swarm_specs::service_status::replicas;
 use swarm_state::{Service, State, StoredSpec};
 use swarm_types::{
     Timestamp,

@@ -1,7 +1,7 @@
 //! Rejects the specs whose schedule cannot work.
 
-use crate::cron::calendar::{Calendar, CalendarError};
-use crate::service_status::job_size;
+use swarm_specs::calendar::{Calendar, CalendarError};
+use swarm_specs::service_status::job_size;
 use swarm_state::Service;
 use swarm_types::{
     ServiceSpec, Timestamp,

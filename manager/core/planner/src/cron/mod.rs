@@ -11,7 +11,6 @@
 //! - Runs and the suspension of a job are stored beside its spec, so no update starts a run or
 //!   resumes the job.
 
-pub(crate) mod calendar;
 mod checks;
 mod commands;
 pub(crate) mod occurrences;

@@ -2,9 +2,9 @@
 //! or into a record of why it has none.
 
 use super::runs::{begin_run, record_skipped};
-use crate::cron::calendar::Calendar;
-use crate::specs::defaults::SKEW_MAX;
 use std::time::Duration;
+use swarm_specs::calendar::Calendar;
+use swarm_specs::defaults::SKEW_MAX;
 use swarm_state::ScheduleState;
 use swarm_types::{ServiceSpec, Timestamp, schedule::SchedulePolicy};
 

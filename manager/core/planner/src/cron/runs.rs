@@ -1,7 +1,7 @@
 //! Records the start and the end of runs, and bounds the history.
 
-use crate::service_status::job_size;
 use std::sync::Arc;
+use swarm_specs::service_status::job_size;
 use swarm_state::{RunLimits, ScheduleState, Service, Task};
 use swarm_types::{
     JobStatus, ServiceSpec, Timestamp, Version,

@@ -1,7 +1,7 @@
 //! Describes a schedule and its runs for clients.
 
 use super::{occurrences::is_suspended, runs::run_of};
-use crate::cron::calendar::Calendar;
+use swarm_specs::calendar::Calendar;
 use swarm_state::{Service, State, Task};
 use swarm_types::{
     TaskState, Timestamp,

@@ -3,11 +3,10 @@
 
 pub(crate) mod reboot;
 
-use crate::{
-    accounting::affinities::Affinities, service_status::replicas,
-    specs::spec_diff::has_current_spec, volumes::mounts::slot_data,
-};
+use crate::accounting::affinities::Affinities;
 use std::time::Duration;
+use swarm_data::volumes::mounts::slot_data;
+use swarm_specs::{service_status::replicas, spec_diff::has_current_spec};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::access::stack_of;
 

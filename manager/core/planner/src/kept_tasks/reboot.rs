@@ -6,16 +6,16 @@
 //! away after the reboot.
 
 use super::{awaits_update, is_bound_to, is_of_former_site};
-use crate::{
-    accounting::affinities::Affinities,
+use crate::accounting::affinities::Affinities;
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_data::volumes::records::VolumeRecords;
+use swarm_specs::{
     predicates::{
         group_restarts_in_place, is_node_gone, is_on_node, is_replica, is_stop_final, is_unplaced,
     },
     service_status::replicas,
-    specs::template::Templates,
-    volumes::records::VolumeRecords,
+    template::Templates,
 };
-use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{NodeId, RestartCondition, ServiceId, TaskId, TaskState, hooks::read_stop_hooks};
 

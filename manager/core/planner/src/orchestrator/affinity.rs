@@ -7,7 +7,6 @@
 use super::{replacement::stop_cause::StopCause, service_pass::ServicePass};
 use crate::{
     accounting::affinities::{Affinities, AffinityRules, Rival},
-    predicates::{is_desired, is_live, is_on_node},
     scheduler::affinity::has_staying_task,
     slots::SlotKey,
 };
@@ -15,6 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+use swarm_specs::predicates::{is_desired, is_live, is_on_node};
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{NodeId, ServiceId, TaskState, Timestamp};
 

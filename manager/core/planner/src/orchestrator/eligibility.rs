@@ -2,10 +2,8 @@
 //! primary takes the place of a node.
 
 use super::{affinity::admits_global_task, service_pass::ServicePass};
-use crate::{
-    predicates::{is_live, is_on_node, is_ready, may_run_tasks},
-    slots::SlotKey,
-};
+use crate::slots::SlotKey;
+use swarm_specs::predicates::{is_live, is_on_node, is_ready, may_run_tasks};
 use swarm_state::Node;
 use swarm_types::TaskState;
 

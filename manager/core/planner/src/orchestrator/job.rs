@@ -10,14 +10,12 @@ use super::{
     service_pass::ServicePass,
     slot::reconcile_slot,
 };
-use crate::{
-    dirty_set::DirtySlots,
-    plan::Progress,
+use crate::{dirty_set::DirtySlots, plan::Progress, slots::SlotKey};
+use std::collections::BTreeSet;
+use swarm_specs::{
     predicates::{is_live, is_stop_final},
     service_status::job_size,
-    slots::SlotKey,
 };
-use std::collections::BTreeSet;
 use swarm_types::TaskState;
 
 pub(crate) fn reconcile_job(pass: &mut ServicePass<'_, '_>, dirty: &DirtySlots) -> Progress {

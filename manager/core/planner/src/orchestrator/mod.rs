@@ -36,10 +36,10 @@ use crate::{
     planning_pass::PlanningPass,
     rollbacks::missing_rotations,
     slots::SlotKey,
-    volumes::anonymous::{first_kept_mount, keeps_anonymous_volumes},
 };
 use service_pass::ServicePass;
 use std::collections::BTreeSet;
+use swarm_data::volumes::anonymous::{first_kept_mount, keeps_anonymous_volumes};
 use swarm_state::plan_stale_claims;
 use swarm_types::ServiceId;
 use swarm_types::claims::DataClaim;

@@ -3,16 +3,13 @@
 //! such a task.
 
 use super::{replacement::stop_cause::StopCause, service_pass::ServicePass};
-use crate::{
-    accounting::resources::GenericUsage,
-    predicates::{is_desired, is_on_node, is_ready},
-    slots::SlotKey,
-    specs::{
-        defaults::ORPHANED_AFTER,
-        template::{Templates, violates_own_placement},
-    },
-};
+use crate::{accounting::resources::GenericUsage, slots::SlotKey};
 use std::{collections::BTreeSet, time::Duration};
+use swarm_specs::{
+    defaults::ORPHANED_AFTER,
+    predicates::{is_desired, is_on_node, is_ready},
+    template::{Templates, violates_own_placement},
+};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
     Availability, NodeId, NodeState, Role, TaskId, TaskState, Timestamp, access::GrantKind,

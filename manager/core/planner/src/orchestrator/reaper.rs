@@ -4,7 +4,8 @@ use super::{
     scheduled_job::RETRIES,
     service_pass::{ServicePass, history_limit},
 };
-use crate::{plan::Progress, predicates::is_desired, slots::SlotKey};
+use crate::{plan::Progress, slots::SlotKey};
+use swarm_specs::predicates::is_desired;
 use swarm_state::State;
 use swarm_types::{TaskSpec, TaskState};
 

@@ -4,7 +4,8 @@
 //! files and sends the signal. A task counts as outdated if admission refuses that.
 
 use super::service_pass::ServicePass;
-use crate::{predicates::is_live, slots::SlotKey};
+use crate::slots::SlotKey;
+use swarm_specs::predicates::is_live;
 
 pub(super) fn reload_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();

@@ -7,15 +7,17 @@ use super::{
 };
 use crate::{
     plan::Progress,
-    predicates::{is_created_by_update, is_desired, is_live, is_unplaced},
-    service_status::replicas,
     slots::{Occupancy, Slot, SlotKey},
-    volumes::mounts::{accepts_loss, group_claims},
 };
 use std::{
     cmp::{Ordering, Reverse},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_data::volumes::mounts::{accepts_loss, group_claims};
+use swarm_specs::{
+    predicates::{is_created_by_update, is_desired, is_live, is_unplaced},
+    service_status::replicas,
 };
 use swarm_state::{Service, Task};
 use swarm_types::{NodeId, Timestamp, UpdateState, claims::DataClaim, deploy::COMPOSE_LABEL};

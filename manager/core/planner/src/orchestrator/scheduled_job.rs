@@ -23,14 +23,16 @@ use crate::{
         runs::{end_run, iteration_of, run_of, run_size, store_schedule},
     },
     plan::Progress,
+    slots::SlotKey,
+};
+use std::{collections::BTreeMap, sync::Arc};
+use swarm_specs::{
+    defaults::REPORT_GRACE,
     predicates::{
         ended_by_itself, is_live, is_misassigned, is_on_node, is_stop_final, is_unplaced,
         is_unregistered, may_run_tasks,
     },
-    slots::SlotKey,
-    specs::defaults::REPORT_GRACE,
 };
-use std::{collections::BTreeMap, sync::Arc};
 use swarm_state::{Predecessor, RunLimits, ScheduleState, Task};
 use swarm_types::{
     Availability, RestartCondition, TaskState, Timestamp,

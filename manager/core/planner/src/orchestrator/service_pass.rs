@@ -5,24 +5,24 @@ use super::{
     affinity::{OccupiedNodes, awaits_displaced_task},
     quorum::group::MemberGroup,
 };
-use crate::predicates::is_rolling_back;
 use crate::{
     dirty_set::DirtySlots,
     plan::CHANGES_PER_PASS_MAX,
     planning_pass::PlanningPass,
     sidecars::{attach, is_sidecar_service, primary_task, sidecars_of},
     slots::{Occupancy, ServiceView, SlotKey},
-    specs::{
-        defaults::TASK_HISTORY_LIMIT,
-        spec_diff::{SpecDiff, has_missed_reload},
-        template::Template,
-    },
 };
 use std::{
     borrow::Cow,
     cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_specs::predicates::is_rolling_back;
+use swarm_specs::{
+    defaults::TASK_HISTORY_LIMIT,
+    spec_diff::{SpecDiff, has_missed_reload},
+    template::Template,
 };
 use swarm_state::{Service, State, Task};
 use swarm_types::{NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, Timestamp};

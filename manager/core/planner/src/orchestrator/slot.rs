@@ -6,10 +6,8 @@ use super::{
     replacement::{handover, overlap, step, stop_cause::StopCause},
     service_pass::ServicePass,
 };
-use crate::{
-    predicates::is_desired,
-    slots::{Occupancy, SlotKey},
-};
+use crate::slots::{Occupancy, SlotKey};
+use swarm_specs::predicates::is_desired;
 use swarm_types::TaskState;
 
 /// Advances the slot's replacement, replaces its tasks that have ended, and gives an eligible node

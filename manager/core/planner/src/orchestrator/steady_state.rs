@@ -4,10 +4,10 @@
 use super::{
     affinity::admits_global_task, orphans, reaper, service_pass::ServicePass, slot::reconcile_slot,
 };
-use crate::{
+use crate::slots::SlotKey;
+use swarm_specs::{
     predicates::{is_desired, is_on_node, is_ready},
-    slots::SlotKey,
-    specs::template::violates_own_placement,
+    template::violates_own_placement,
 };
 use swarm_types::TaskState;
 

@@ -1,7 +1,8 @@
 //! Chooses the versions for a spec that a client sends.
 
-use crate::{cron::runs_on_update, specs::defaults::normalized};
+use crate::cron::runs_on_update;
 use std::{cell::LazyCell, collections::BTreeMap};
+use swarm_specs::defaults::normalized;
 use swarm_state::{Service, StackDeployment, State};
 use swarm_types::{
     PIN_LABEL, PayloadId, PayloadVersionId, ServiceSpec, TaskSpec,

@@ -10,10 +10,10 @@ use super::{
     versions::{current_version, delete_unused_versions},
 };
 use crate::{
-    commands::update_service_with, plan::CHANGES_PER_PASS_MAX, predicates::is_live,
-    revisions::record_revision, specs::spec_diff::is_up_to_date,
+    commands::update_service_with, plan::CHANGES_PER_PASS_MAX, revisions::record_revision,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_specs::{predicates::is_live, spec_diff::is_up_to_date};
 use swarm_state::{Batch, Change, Guard, Key, Object, Service, State};
 use swarm_types::{
     Actor, IdSource, PIN_LABEL, PayloadId, ServiceSpec, Timestamp, UpdateState, access::stack_of,

@@ -1,10 +1,10 @@
 //! Decides which services a rebalance leaves alone.
 
-use crate::{
-    accounting::affinities::Affinities,
+use crate::accounting::affinities::Affinities;
+use swarm_data::volumes::{anonymous::first_kept_mount, mounts::has_anonymous_data};
+use swarm_specs::{
     predicates::{is_live, is_on_node, restarts_in_place},
     service_status::replicas,
-    volumes::{anonymous::first_kept_mount, mounts::has_anonymous_data},
 };
 use swarm_state::{Service, State};
 use swarm_types::{

@@ -10,8 +10,8 @@
 mod exclusions;
 mod search;
 
-use crate::predicates::is_live;
 use std::sync::Arc;
+use swarm_specs::predicates::is_live;
 use swarm_state::{Change, Object, RebalanceMove, State, Task};
 use swarm_types::{
     TaskId, Timestamp,

@@ -9,14 +9,16 @@ use super::{RebalancePlan, exclusions::exclusion_reason};
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     plan::CHANGES_PER_PASS_MAX,
-    predicates::{is_live, is_on_node, is_ready},
     scheduler::filters::{FilterFailures, PlacementRequest},
-    specs::template::Templates,
 };
 use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_specs::{
+    predicates::{is_live, is_on_node, is_ready},
+    template::Templates,
 };
 use swarm_state::{RebalanceMove, Service, State, Task};
 use swarm_types::{NodeId, TaskId, causes::Filter, placement::SkippedService, sidecar::is_sidecar};

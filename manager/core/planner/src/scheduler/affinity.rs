@@ -1,8 +1,9 @@
 //! Applies the rules about other services to the choice of a node. `orchestrator/affinity.rs`
 //! applies them to the tasks that have one.
 
-use crate::{accounting::loads::Loads, predicates::may_run_tasks};
+use crate::accounting::loads::Loads;
 use std::collections::BTreeSet;
+use swarm_specs::predicates::may_run_tasks;
 use swarm_state::{Node, State};
 use swarm_types::{NodeId, ServiceId};
 

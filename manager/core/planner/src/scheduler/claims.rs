@@ -4,16 +4,16 @@
 //! keep the other from running. Each pass derives the claims anew.
 
 use super::{affinity::has_staying_task, filters::PlacementRequest};
-use crate::{
-    accounting::loads::Loads,
-    predicates::{group_restarts_in_place, is_live, is_unplaced},
-    specs::template::Templates,
-    volumes::{
-        anonymous::has_slot_volumes, binding::Binding, mounts::has_anonymous_data,
-        records::VolumeRecords,
-    },
-};
+use crate::accounting::loads::Loads;
 use std::collections::BTreeSet;
+use swarm_data::volumes::{
+    anonymous::has_slot_volumes, binding::Binding, mounts::has_anonymous_data,
+    records::VolumeRecords,
+};
+use swarm_specs::{
+    predicates::{group_restarts_in_place, is_live, is_unplaced},
+    template::Templates,
+};
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, causes::Filter};
 

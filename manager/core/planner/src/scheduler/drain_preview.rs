@@ -4,14 +4,13 @@ use super::{affinity::placement_order, filters::PlacementRequest, volumes::choos
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     kept_tasks::reboot::RebootExemptions,
-    predicates::is_live,
-    specs::template::Templates,
-    volumes::{binding::Binding, records::VolumeRecords},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use swarm_data::volumes::{binding::Binding, records::VolumeRecords};
+use swarm_specs::{predicates::is_live, template::Templates};
 use swarm_state::{State, Task};
 use swarm_types::{Availability, NodeId, RestartCondition};
 

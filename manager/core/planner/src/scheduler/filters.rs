@@ -1,15 +1,12 @@
 //! Checks whether a node can run a task, and explains why no node can.
 
 use super::{affinity, sidecars::SidecarTemplates, wait_reason::WaitReason};
-use crate::{
-    accounting::{
-        devices::{DeviceShortage, claim_devices},
-        loads::{Loads, NodeLoad},
-    },
-    predicates::is_ready,
-    specs::template::Template,
+use crate::accounting::{
+    devices::{DeviceShortage, claim_devices},
+    loads::{Loads, NodeLoad},
 };
 use std::{collections::BTreeSet, net::IpAddr};
+use swarm_specs::{predicates::is_ready, template::Template};
 use swarm_state::{Node, State};
 use swarm_types::{
     GenericResource, NetworkId, NodeId, Platform, ServiceId,

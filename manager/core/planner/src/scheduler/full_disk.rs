@@ -7,7 +7,8 @@
 //! running one waits for space, because its start may fail after the other has stopped.
 
 use super::filters::PlacementRequest;
-use crate::{planning_pass::PlanningPass, predicates::is_live, slots::SlotKey};
+use crate::{planning_pass::PlanningPass, slots::SlotKey};
+use swarm_specs::predicates::is_live;
 use swarm_state::{State, Task};
 
 impl PlacementRequest<'_> {

@@ -9,14 +9,12 @@ use super::{
     volumes::will_fit, wait_reason::WaitReason,
 };
 use crate::{
-    orchestrator::UpdateSettings,
-    planning_pass::PlanningPass,
-    predicates::{is_live, is_on_node},
-    sidecars::sidecars_of,
+    orchestrator::UpdateSettings, planning_pass::PlanningPass, sidecars::sidecars_of,
     slots::SlotKey,
-    volumes::image_volumes::{arrival_time, keeps_image_volumes},
 };
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_data::volumes::image_volumes::{arrival_time, keeps_image_volumes};
+use swarm_specs::predicates::{is_live, is_on_node};
 use swarm_state::{State, Task};
 use swarm_types::{ServiceId, anonymous_volumes::ImageVolumeHome};
 

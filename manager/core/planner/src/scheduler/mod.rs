@@ -31,14 +31,8 @@ use crate::{
     allocator::{endpoints::allocate_endpoint, lost_holders::allocate_before_placement},
     plan::{CHANGES_PER_PASS_MAX, PlacementFailure, Progress},
     planning_pass::PlanningPass,
-    predicates::is_on_node,
     sidecars::{attach, is_sidecar_service, sidecars_of},
     slots::SlotKey,
-    specs::{defaults::FAILURE_WINDOW, template::Template},
-    volumes::{
-        anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data,
-        unclaimed_writes::has_unclaimed_writes,
-    },
 };
 use filters::{FilterFailures, PlacementRequest};
 use full_disk::is_slot_down;
@@ -49,6 +43,11 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use swarm_data::volumes::{
+    anonymous::has_slot_volumes, missing_data::may_await_restore, mounts::slot_data,
+    unclaimed_writes::has_unclaimed_writes,
+};
+use swarm_specs::{defaults::FAILURE_WINDOW, predicates::is_on_node, template::Template};
 use swarm_state::Task;
 use swarm_types::{
     NodeId, NodeState, ServiceId, SpecId, TaskId, TaskState, TaskStatus, causes::Filter,

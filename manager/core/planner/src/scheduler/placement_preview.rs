@@ -12,24 +12,24 @@ use super::{
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     plan::PlacementFailure,
-    predicates::is_live,
-    service_status::{job_size, replicas},
-    specs::{
-        SpecConstraints,
-        spec_diff::is_up_to_date,
-        template::{Template, Templates},
-    },
-    volumes::{
-        binding::Binding,
-        mounts::{group_claims, slot_data},
-        obstacle::VolumeObstacle,
-        records::VolumeRecords,
-        warnings::{autoscale_warning, departure_warnings, replacement_warnings},
-    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_data::volumes::{
+    binding::Binding,
+    mounts::{group_claims, slot_data},
+    obstacle::VolumeObstacle,
+    records::VolumeRecords,
+    warnings::{autoscale_warning, departure_warnings, replacement_warnings},
+};
+use swarm_specs::{
+    SpecConstraints,
+    predicates::is_live,
+    service_status::{job_size, replicas},
+    spec_diff::is_up_to_date,
+    template::{Template, Templates},
 };
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{

@@ -5,10 +5,10 @@ use crate::{
     accounting::loads::NodeLoad,
     plan::{CHANGES_PER_PASS_MAX, Progress},
     planning_pass::PlanningPass,
-    specs::template::GenericRequest,
-    volumes::binding::Binding,
 };
 use std::{collections::BTreeMap, time::Duration};
+use swarm_data::volumes::binding::Binding;
+use swarm_specs::template::GenericRequest;
 use swarm_state::Task;
 use swarm_types::{GenericResource, Resources, ServiceId, causes::Filter};
 

@@ -4,9 +4,9 @@ use super::filters::PlacementRequest;
 use crate::{
     accounting::loads::{Loads, NodeLoad},
     sidecars::sidecars_of,
-    specs::template::{Template, Templates},
 };
 use std::sync::Arc;
+use swarm_specs::template::{Template, Templates};
 use swarm_state::{Node, State, Task};
 use swarm_types::{ServiceId, causes::Filter};
 

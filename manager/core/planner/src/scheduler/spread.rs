@@ -6,11 +6,12 @@ use super::{
     filters::{FilterFailures, PlacementRequest},
     rank::{NodeChoice, Rank, next_in_heap},
 };
-use crate::{accounting::loads::Loads, specs::constraint::SpreadKey};
+use crate::accounting::loads::Loads;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
+use swarm_specs::constraint::SpreadKey;
 use swarm_types::NodeId;
 
 /// Nodes grouped by the values of labels.

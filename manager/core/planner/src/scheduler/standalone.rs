@@ -4,14 +4,12 @@ use super::{
     filters::{FilterFailures, PlacementRequest},
     rank::NodeQueue,
 };
-use crate::{
-    accounting::loads::Loads,
-    specs::{
-        constraint::{ConstraintError, parse_constraints},
-        template::{Template, Templates},
-    },
-};
+use crate::accounting::loads::Loads;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::{
+    constraint::{ConstraintError, parse_constraints},
+    template::{Template, Templates},
+};
 use swarm_state::State;
 use swarm_types::{
     NodeId, Placement, PortProtocol, ServiceId, SharedSpec, SpecId, TaskSpec,

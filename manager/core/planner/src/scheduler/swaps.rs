@@ -5,15 +5,14 @@
 //! that fit when all their predecessors stop together.
 
 use super::{affinity, filters::PlacementRequest};
-use crate::{
-    accounting::loads::Loads,
-    predicates::{awaits_handover, is_unschedulable, task_to_replace},
-    slots::ServiceView,
-    specs::template::{Template, Templates},
-};
+use crate::{accounting::loads::Loads, slots::ServiceView};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_specs::{
+    predicates::{awaits_handover, is_unschedulable, task_to_replace},
+    template::{Template, Templates},
 };
 use swarm_state::{State, Task};
 use swarm_types::{NodeId, ServiceId, TaskId, TaskState};

@@ -11,18 +11,21 @@ use super::{
 use crate::{
     accounting::{affinities::Affinities, loads::Loads},
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_on_node, is_ready, may_become_ready},
     sidecars::sidecars_of,
     slots::SlotKey,
-    specs::{project_node::find_project_node, template::Templates},
-    volumes::{
-        binding::Binding, commands::VolumeError, mounts::group_claims, obstacle::VolumeObstacle,
-        records::VolumeRecords,
-    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+};
+use swarm_data::volumes::{
+    binding::Binding, commands::VolumeError, mounts::group_claims, obstacle::VolumeObstacle,
+    records::VolumeRecords,
+};
+use swarm_specs::{
+    predicates::{is_desired, is_on_node, is_ready, may_become_ready},
+    project_node::find_project_node,
+    template::Templates,
 };
 use swarm_state::{Node, State, Task};
 use swarm_types::{

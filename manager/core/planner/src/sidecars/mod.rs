@@ -15,15 +15,15 @@ pub use specs::{SidecarError, check_sidecar_pairs, check_sidecar_spec, complete_
 use crate::{
     dirty_set::{DirtySet, DirtySlots},
     planning_pass::PlanningPass,
-    predicates::{is_desired, is_on_node},
     slots::SlotKey,
-    volumes::mounts::group_claims,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
+use swarm_data::volumes::mounts::group_claims;
+use swarm_specs::predicates::{is_desired, is_on_node};
 use swarm_state::{Event, Object, Service, State, Task};
 use swarm_types::{ServiceId, TaskId, Timestamp, claims::DataClaim, sidecar::is_sidecar};
 

@@ -5,12 +5,9 @@
 //! log shipper therefore causes no outage.
 
 use super::sidecars_of;
-use crate::{
-    planning_pass::PlanningPass,
-    predicates::{is_live, template_needs_ingress},
-    slots::SlotKey,
-};
+use crate::{planning_pass::PlanningPass, slots::SlotKey};
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::predicates::{is_live, template_needs_ingress};
 use swarm_state::Task;
 use swarm_types::{ServiceId, is_request_label};
 

@@ -4,10 +4,8 @@
 //! would never start there, although its data is saved.
 
 use super::hostname_ties::{is_tied, resolve_tie};
-use crate::{
-    backups::Coverage,
-    specs::{Constraint, SpecConstraints, project_node::read_project_node},
-};
+use swarm_data::backups::Coverage;
+use swarm_specs::{Constraint, SpecConstraints, project_node::read_project_node};
 use swarm_state::State;
 use swarm_types::ServiceSpec;
 

@@ -3,11 +3,11 @@
 //! Invariant: the change of a home is no update. It edits no spec, adds no revision and runs no
 //! job, and no rollback undoes it.
 
-use crate::specs::{Constraint, SpecConstraints};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use swarm_specs::{Constraint, SpecConstraints};
 use swarm_state::{Change, Cluster, Home, Object, Requirement, State};
 use swarm_types::{ServiceSpec, access::stack_of, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
 

@@ -10,8 +10,8 @@ use super::{
     home_records::{HomeRecords, list_revisions},
     restore_group::RestoreGroup,
 };
-use crate::{predicates::is_node_gone, specs::SpecConstraints};
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_specs::{SpecConstraints, predicates::is_node_gone};
 use swarm_state::{BackupSource, State, VolumeMove};
 use swarm_types::{ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
 

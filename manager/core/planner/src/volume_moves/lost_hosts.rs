@@ -12,8 +12,8 @@ use super::{
     restores::{count_loads, find_tie_target},
     ties::ProjectTie,
 };
-use crate::predicates::is_node_gone;
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::predicates::is_node_gone;
 use swarm_state::{Change, Cluster, Object, Requirement, State};
 use swarm_types::{NodeId, NodeState};
 

@@ -7,9 +7,9 @@ use super::{
     restore_group::RestoreGroup,
     restores::{RestoreDraft, RestoreRequest, StartedRestore},
 };
-use crate::predicates::is_node_gone;
-use crate::volumes::{commands::VolumeError, members::MemberVolume};
 use std::collections::BTreeSet;
+use swarm_data::volumes::{commands::VolumeError, members::MemberVolume};
+use swarm_specs::predicates::is_node_gone;
 use swarm_state::{DataLocation, MemberRestore, RestoreKind};
 use swarm_types::{IdSource, Timestamp};
 

@@ -5,10 +5,10 @@
 //! and keeps that on n1 as outdated.
 
 use super::restore_outcome::{cancel_restore, end_restore_pass};
-use crate::{
+use crate::scheduler::volumes::TargetCheck;
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_data::{
     backups::follow_data,
-    predicates::{is_live, is_ready},
-    scheduler::volumes::TargetCheck,
     volumes::{
         commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
         mounts::{group_users, slot_data},
@@ -16,7 +16,7 @@ use crate::{
         replaced_copies::{record_replacement, record_set_aside},
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::predicates::{is_live, is_ready};
 use swarm_state::{
     Change, CopyState, Node, Object, ReplacingData, State, Task, VolumeCopy, VolumeMove,
 };

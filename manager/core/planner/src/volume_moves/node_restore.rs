@@ -7,11 +7,9 @@
 //! one, and takes nothing back in time.
 
 use super::{restore_group::RestoreGroup, ties::ProjectTie};
-use crate::{
-    predicates::is_node_gone,
-    volumes::{commands::VolumeError, members::MemberVolume, move_status, volume_uses},
-};
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_data::volumes::{commands::VolumeError, members::MemberVolume, move_status, volume_uses};
+use swarm_specs::predicates::is_node_gone;
 use swarm_state::{CopyState, Departure, State, VolumeCopy, VolumeMove};
 use swarm_types::{
     NodeId,

@@ -14,15 +14,15 @@ use super::{
     restores::{RestoreRequest, plan_restore},
     start_order::release_members,
 };
-use crate::{
+use std::{cmp::Reverse, collections::BTreeSet};
+use swarm_data::{
     backups::is_excluded,
-    predicates::{is_node_gone, is_ready},
     volumes::{
         commands::VolumeError, members::MemberVolume, missing_data::format_restore_command,
         mounts::accepts_loss, records::VolumeRecords,
     },
 };
-use std::{cmp::Reverse, collections::BTreeSet};
+use swarm_specs::predicates::{is_node_gone, is_ready};
 use swarm_state::{Change, CopyRecovery, CopyState, RestoreKind, State, VolumeCopy, VolumeMove};
 use swarm_types::{
     IdSource, NodeId, NodeState, Timestamp,

@@ -4,19 +4,16 @@
 //! different ages. So both return, from the newest time at which each has a snapshot.
 
 use super::ties::{ProjectTie, model_task};
-use crate::{
-    predicates::is_node_gone,
-    service_status::replicas,
-    volumes::{
-        members::MemberVolume,
-        missing_data::backup_of,
-        mounts::{SlotMount, slot_mounts},
-    },
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
 };
+use swarm_data::volumes::{
+    members::MemberVolume,
+    missing_data::backup_of,
+    mounts::{SlotMount, slot_mounts},
+};
+use swarm_specs::{predicates::is_node_gone, service_status::replicas};
 use swarm_state::{
     BackupSnapshot, BackupSource, RestoredSnapshot, Service, State, Task, VolumeCopy,
 };

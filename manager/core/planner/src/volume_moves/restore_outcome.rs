@@ -10,16 +10,16 @@ use super::{
     home_records::HomeRecords, hostname_ties::move_hostname_homes,
     recovery::describe_failed_recovery, restore_group::RestoreGroup,
 };
-use crate::{
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_data::{
     backups::follow_data,
-    predicates::is_node_gone,
     volumes::{
         commands::transfer_slots,
         records::VolumeRecords,
         replaced_copies::{record_replacement, record_set_aside},
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::predicates::is_node_gone;
 use swarm_state::{
     BackupSource, Change, CopyRecovery, CopyState, Node, Object, ReplacingData, RestoreKind, State,
     Volume, VolumeCopy, VolumeMove,

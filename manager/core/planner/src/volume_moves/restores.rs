@@ -13,18 +13,16 @@ use super::{
     restore_outcome::move_homes,
     ties::{ProjectTie, lift_project_tie},
 };
-use crate::{
-    predicates::{is_node_gone, is_on_node, is_ready},
-    scheduler::volumes::TargetCheck,
-    volumes::{
-        commands::{VolumeError, idle_volume},
-        members::MemberVolume,
-        missing_data::{backup_locations, backup_of},
-        mounts::slot_mounts,
-        records::VolumeRecords,
-    },
-};
+use crate::scheduler::volumes::TargetCheck;
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_data::volumes::{
+    commands::{VolumeError, idle_volume},
+    members::MemberVolume,
+    missing_data::{backup_locations, backup_of},
+    mounts::slot_mounts,
+    records::VolumeRecords,
+};
+use swarm_specs::predicates::{is_node_gone, is_on_node, is_ready};
 use swarm_state::{
     BackupSource, Change, CopyState, DataLocation, MemberRestore, Node, Requester, RestoreKind,
     RestorePart, State, Task, VolumeMove, VolumeRestore,

@@ -4,11 +4,11 @@
 //! 105. The first two could elect a leader that overwrites entries which the third has committed.
 //! So only the newest majority starts at first. Its leader needs the vote of `etcd.3`.
 
-use crate::volumes::{
+use std::time::Duration;
+use swarm_data::volumes::{
     members::{MemberCopy, MemberVolume},
     records::VolumeRecords,
 };
-use std::time::Duration;
 use swarm_state::State;
 use swarm_types::{NodeId, Timestamp, backups::policy::MEMBER_HOLD_MAX};
 

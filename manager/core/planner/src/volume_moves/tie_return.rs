@@ -12,15 +12,15 @@ use super::{
     hostname_ties::resolve_tie,
     ties::ProjectTie,
 };
-use crate::{
+use std::collections::BTreeSet;
+use swarm_data::{
     backups::follow_data,
-    specs::SpecConstraints,
     volumes::{
         commands::transfer_slots, mounts::slot_data, records::VolumeRecords,
         replaced_copies::record_replacement,
     },
 };
-use std::collections::BTreeSet;
+use swarm_specs::SpecConstraints;
 use swarm_state::{Change, CopyState, Node, Object, ReplacingData, State, VolumeCopy};
 use swarm_types::{NodeId, Timestamp, claims::is_bind_path};
 

@@ -7,13 +7,12 @@
 //! Invariant: the services of a stack that were tied to one node are tied to one node afterwards.
 
 use super::home_records::{HomeRecords, list_revisions};
-use crate::{
-    predicates::is_node_gone,
-    service_status::replicas,
-    specs::{SpecConstraints, project_node::read_project_node},
-    volumes::mounts::slot_mounts,
-};
 use std::collections::BTreeSet;
+use swarm_data::volumes::mounts::slot_mounts;
+use swarm_specs::{
+    SpecConstraints, predicates::is_node_gone, project_node::read_project_node,
+    service_status::replicas,
+};
 use swarm_state::{Service, State, Task};
 use swarm_types::{NodeId, ServiceSpec, SharedSpec, SpecId, TaskId, Timestamp};
 

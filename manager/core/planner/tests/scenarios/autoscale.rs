@@ -5,10 +5,8 @@ use crate::world::{World, label};
 use proptest::prelude::*;
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{
-    autoscale::{Autoscaler, TaskSample, UsageSample, scaled_service},
-    service_status::replicas,
-};
+use swarm_planner::autoscale::{Autoscaler, TaskSample, UsageSample, scaled_service};
+use swarm_specs::service_status::replicas;
 use swarm_state::{Change, Object};
 use swarm_types::{autoscale::*, *};
 

@@ -2,10 +2,8 @@
 
 use crate::world::{World, constrain, label};
 use std::{collections::BTreeSet, time::Duration};
-use swarm_planner::{
-    canary::{CanaryError, CanaryJudge, ProxyReport},
-    predicates::is_desired,
-};
+use swarm_planner::canary::{CanaryError, CanaryJudge, ProxyReport};
+use swarm_specs::predicates::is_desired;
 use swarm_types::{
     canary::{CanaryCounts, ResponseCounts},
     *,

@@ -1,10 +1,8 @@
 //! Tests what the planner makes of a crash that the node heals in place.
 
 use crate::world::{World, label};
-use swarm_planner::{
-    service_status::service_status,
-    waiting::{count_restarts, prolong_restart},
-};
+use swarm_planner::waiting::{count_restarts, prolong_restart};
+use swarm_specs::service_status::service_status;
 use swarm_types::{FailureAction, TaskState, UpdateOrder};
 
 /// Returns an update of two replicas whose first new task is `starting`.

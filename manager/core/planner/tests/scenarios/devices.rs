@@ -2,7 +2,8 @@
 
 use crate::world::{World, label};
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_planner::{accounting::device_statuses, predicates::is_on_node};
+use swarm_planner::accounting::device_statuses;
+use swarm_specs::predicates::is_on_node;
 use swarm_state::{Change, Cluster, Object};
 use swarm_types::{host_access::held_devices, *};
 

@@ -3,7 +3,8 @@
 use crate::world::{World, restart};
 use proptest::prelude::*;
 use std::time::Duration;
-use swarm_planner::{Planner, service_status::service_status};
+use swarm_planner::Planner;
+use swarm_specs::service_status::service_status;
 use swarm_types::*;
 
 fn replicated(max_concurrent: u64, total_completions: u64) -> ServiceMode {

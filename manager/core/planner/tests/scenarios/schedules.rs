@@ -3,11 +3,8 @@
 use crate::world::{World, constrain, label, restart};
 use proptest::prelude::*;
 use std::{collections::BTreeMap, time::Duration};
-use swarm_planner::{
-    cron::{RunError, next_run_at, run_job, schedule_status, suspend_job},
-    predicates::is_stop_final,
-    service_status::service_status,
-};
+use swarm_planner::cron::{RunError, next_run_at, run_job, schedule_status, suspend_job};
+use swarm_specs::{predicates::is_stop_final, service_status::service_status};
 use swarm_types::{schedule::*, *};
 
 const MINUTELY: &str = "* * * * *";

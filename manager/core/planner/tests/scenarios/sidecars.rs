@@ -2,11 +2,8 @@
 
 use crate::networks::{ingress_endpoint, with_ingress};
 use crate::world::{GIB, World, constrain, label, reserve_memory};
-use swarm_planner::{
-    scheduler::{DrainOutcome, preview_drain, preview_placement},
-    service_status::service_status,
-    specs::is_up_to_date,
-};
+use swarm_planner::scheduler::{DrainOutcome, preview_drain, preview_placement};
+use swarm_specs::{is_up_to_date, service_status::service_status};
 use swarm_state::Task;
 use swarm_types::{
     Availability, FailureAction, GenericResource, Mount, MountType, STACK_LABEL, ServiceSpec,

@@ -1,10 +1,8 @@
 //! Tests the task counts of services and the API commands.
 
 use crate::world::{World, reserve_memory};
-use swarm_planner::{
-    commands::{remove_node, rollback_service, update_service},
-    service_status::service_status,
-};
+use swarm_planner::commands::{remove_node, rollback_service, update_service};
+use swarm_specs::service_status::service_status;
 use swarm_state::{Change, Object};
 use swarm_types::{ServiceStatus, TaskState};
 

@@ -2,10 +2,8 @@
 
 use crate::world::{World, label};
 use swarm_fixtures::{check_failing, check_passing, check_pending};
-use swarm_planner::{
-    service_gap::{ServiceGap, find_gap},
-    service_status::service_status,
-};
+use swarm_planner::service_gap::{ServiceGap, find_gap};
+use swarm_specs::service_status::service_status;
 use swarm_types::{FailureAction, TaskState, TaskStatus, UpdateOrder};
 
 fn report(world: &mut World, slot: &str, change: fn(TaskStatus) -> TaskStatus) {

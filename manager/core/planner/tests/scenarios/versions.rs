@@ -200,10 +200,7 @@ fn another_version_revives_a_slot_that_a_reload_has_ended() {
             publish(&mut world, false);
             follow(&mut world);
         }
-        assert!(!swarm_planner::specs::is_up_to_date(
-            &world.state,
-            world.state.task(ended).unwrap()
-        ));
+        assert!(!swarm_specs::is_up_to_date(&world.state, world.state.task(ended).unwrap()));
         assert_eq!((settled_versions(&mut world), world.state.task_count()), (vec![version; 2], 3));
     }
 }

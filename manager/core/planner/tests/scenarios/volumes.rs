@@ -15,24 +15,23 @@ mod shared_copies;
 use crate::networks;
 use crate::world::{GIB, World, constrain, host_port, label, reserve_memory, restart};
 use std::{sync::Arc, time::Duration};
+use swarm_data::volumes::{
+    UNUSED_RECORDS_MAX, VolumeError, adopt_volume, awaits_volumes, check_sticky_spec,
+    claimed_copies, existing_volumes, forget_volume, last_awaited_backup, prune_volume_records,
+    record_conditions, record_search, release_unused_copies, track_writers, unsettled_copies,
+    volume_uses, volume_warning,
+};
 use swarm_planner::{
     canary::{CanaryError, check_canary_sidecars},
     commands::{new_service, update_service},
-    predicates::is_on_node,
     scheduler::{DrainOutcome, preview_drain, preview_placement},
-    specs::is_up_to_date,
     volume_moves::{
         RestoreRequest, advance_data_recovery, cancel_move, end_copy_pass, plan_data_recovery,
         start_move, start_restore,
     },
-    volumes::{
-        UNUSED_RECORDS_MAX, VolumeError, adopt_volume, awaits_volumes, check_sticky_spec,
-        claimed_copies, existing_volumes, forget_volume, last_awaited_backup, prune_volume_records,
-        record_conditions, record_search, release_unused_copies, track_writers, unsettled_copies,
-        volume_uses, volume_warning,
-    },
     waiting::waiting_reason,
 };
+use swarm_specs::{is_up_to_date, predicates::is_on_node};
 use swarm_state::{Change, CopyState, Object, Volume, VolumeCopy, VolumeMove};
 use swarm_types::{
     volumes::{MovePhase, STICKY_LABEL},
@@ -185,7 +184,7 @@ fn a_host_that_joins_again_gets_its_tasks_only_from_the_operator() {
 fn each_adopted_slot_starts_on_its_own_copy() {
     let mut world = World::with_nodes(3);
     for (slot, node) in [(1, "n2"), (1, "n3"), (2, "n1"), (3, "n3")] {
-        let changes = swarm_planner::volumes::adopt_slot_volume(
+        let changes = swarm_data::volumes::adopt_slot_volume(
             &world.state,
             "data",
             world.node(node),

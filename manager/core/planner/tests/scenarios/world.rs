@@ -148,12 +148,12 @@ impl World {
     /// Runs the planner and the agents until nothing changes, without advancing the clock.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
-            let names = swarm_planner::volumes::volumes_to_search(&self.state);
+            let names = swarm_data::volumes::volumes_to_search(&self.state);
             if !names.is_empty() {
                 let reports = self.filled.iter().map(|node| (*node, names.clone())).collect();
                 self.commit(
                     Actor::Planner,
-                    swarm_planner::volumes::record_search(&self.state, &names, &reports),
+                    swarm_data::volumes::record_search(&self.state, &names, &reports),
                 );
             }
             let planned = self.step();

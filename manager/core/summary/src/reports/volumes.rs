@@ -7,8 +7,8 @@ use std::{
     sync::Arc,
 };
 use swarm_access::View;
+use swarm_data::volumes::task_mounts;
 use swarm_health::node_name;
-use swarm_planner::volumes::task_mounts;
 use swarm_protocol::usage::{NamedVolume, UsageRequest, VolumeList};
 use swarm_state::{CopyState, Node, State, Task};
 use swarm_types::{

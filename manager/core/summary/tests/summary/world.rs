@@ -4,14 +4,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use swarm_access::{Principal, View, resolve};
+use swarm_data::volumes::{record_search, volumes_to_search};
 use swarm_engine_api::Query;
 use swarm_planner::{
     Planner,
     commands::{new_service, update_service},
-    predicates::{is_desired, is_on_node},
     task_reports::record_statuses,
-    volumes::{record_search, volumes_to_search},
 };
+use swarm_specs::predicates::{is_desired, is_on_node};
 use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_summary::{Inputs, LatestUsage, Parameters, SummaryError, Tally, problems};
 use swarm_types::{routes::RouteList, *};

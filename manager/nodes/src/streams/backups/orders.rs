@@ -13,7 +13,7 @@ use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading};
 use swarm_backup_job::{
     GrowthLimit, Operation, Progress, RUN_LABEL, Report, Repository, STATE_REPOSITORY, Snapshot,
 };
-use swarm_planner::backups::SpareShare;
+use swarm_data::backups::SpareShare;
 use swarm_state::{BackupRunKind, BackupSettings, SavedImage, State};
 use swarm_types::{
     Labels, NodeId, Timestamp,

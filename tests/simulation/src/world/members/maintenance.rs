@@ -7,7 +7,7 @@ use crate::{
 };
 use serde_json::json;
 use std::time::Duration;
-use swarm_planner::specs::is_up_to_date;
+use swarm_specs::is_up_to_date;
 use swarm_state::Task;
 use swarm_types::{Availability, NodeId, REBOOT_LABEL, restart::RESTART_LABEL};
 

@@ -16,7 +16,8 @@ pub(super) use rules::MemberTrace;
 use super::{HEAL_TIMEOUT, World};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use swarm_planner::{payloads::due_payload_versions, specs::is_up_to_date};
+use swarm_planner::payloads::due_payload_versions;
+use swarm_specs::is_up_to_date;
 use swarm_state::{State, Task};
 use swarm_types::{
     TaskId, Version,

@@ -10,7 +10,7 @@
 use super::{MEMBER_VOLUME, MEMBERS, QUORUM};
 use crate::world::{stops::is_stop_requested, whole_stack::tasks_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use swarm_planner::{predicates::is_on_node, specs::is_up_to_date};
+use swarm_specs::{is_up_to_date, predicates::is_on_node};
 use swarm_state::{Attachment, State, Task};
 use swarm_types::{Availability, NodeState, TaskState, members::MemberRole};
 

@@ -1,7 +1,8 @@
 //! Checks alerts, logins, rotations and verdicts at each change of the state.
 
 use crate::host::{engine::Engine, webhook::Webhook};
-use swarm_planner::{rotations::rotated_version, service_status::replicas, specs::is_up_to_date};
+use swarm_planner::rotations::rotated_version;
+use swarm_specs::{is_up_to_date, service_status::replicas};
 use swarm_state::{Service, State};
 use swarm_types::{
     PayloadVersionId, Severity, access::stack_of, deploy::Outcome, sidecar::is_sidecar,

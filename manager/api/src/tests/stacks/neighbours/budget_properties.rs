@@ -5,7 +5,8 @@ use super::*;
 use proptest::{prelude::*, sample::select, strategy::ValueTree as _, test_runner::TestRunner};
 use std::time::Duration;
 use swarm_dispatcher::complete_assignment;
-use swarm_planner::{Planner, predicates::is_on_node};
+use swarm_planner::Planner;
+use swarm_specs::predicates::is_on_node;
 
 /// The budgets of `docs/reference/admission.md` for a stack without a quota.
 const RECORD_BYTES_MAX: u64 = 64 << 20;

@@ -20,7 +20,8 @@ use std::{
     iter,
     path::Path,
 };
-use swarm_planner::{specs::add_tie, volumes::record_search};
+use swarm_data::volumes::record_search;
+use swarm_specs::add_tie;
 use swarm_types::{
     Availability, BindOptions, NodeId, NodeState, ServiceSpec,
     claims::{DataClaim, SHARED_LABEL, Storage, is_bind_path},

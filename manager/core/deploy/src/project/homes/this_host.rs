@@ -12,11 +12,8 @@ use crate::project::{
     inventory::Inventory,
 };
 use std::{cmp::Reverse, collections::BTreeSet};
-use swarm_planner::{
-    accounting::has_devices_for,
-    predicates::{is_desired, is_on_node},
-    scheduler::runs_on,
-};
+use swarm_planner::{accounting::has_devices_for, scheduler::runs_on};
+use swarm_specs::predicates::{is_desired, is_on_node};
 use swarm_types::{
     NodeId, ServiceSpec, access::stack_of, claims::is_bind_path, deploy::SourceContent,
     host_access::HostSettings,

@@ -14,10 +14,10 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::is_desired,
     slots::SlotKey,
 };
 use std::collections::BTreeSet;
+use swarm_specs::predicates::is_desired;
 
 /// Leaves an outdated task to the running update, which must judge its successor.
 pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {

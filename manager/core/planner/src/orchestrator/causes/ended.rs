@@ -15,9 +15,9 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::{is_desired, is_live, may_run_tasks},
     slots::{Occupancy, SlotKey},
 };
+use swarm_specs::predicates::{is_desired, is_live, may_run_tasks};
 use swarm_state::Task;
 
 /// `eligibility` is that of the slot's node in a global mode, and otherwise `Eligible`.

@@ -12,8 +12,8 @@ use crate::{
         service_pass::ServicePass,
     },
     sidecars::outgrown_slots,
-    specs::defaults::FAILURE_WINDOW,
 };
+use swarm_specs::defaults::FAILURE_WINDOW;
 use swarm_types::placement::TaskMoveState;
 
 /// A running update goes first, and so does the planned move of a rebalance.

@@ -11,10 +11,10 @@ use crate::{
         },
         service_pass::ServicePass,
     },
-    predicates::is_desired,
     slots::SlotKey,
 };
 use std::{cmp::Reverse, sync::Arc};
+use swarm_specs::predicates::is_desired;
 use swarm_state::{Service, Task};
 use swarm_types::TaskState;
 

@@ -11,19 +11,21 @@ use crate::{
         service_pass::ServicePass,
     },
     planning_pass::PlanningPass,
-    predicates::{
-        is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks,
-    },
     sidecars::sidecar_tasks,
     slots::SlotKey,
-    specs::defaults::PROGRESS_DEADLINE,
     volume_moves::{
         moves::{require_no_global_user, require_no_replaced_bind},
         restore_outcome::fail_restore,
     },
-    volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
 };
 use std::{sync::Arc, time::Duration};
+use swarm_data::volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data};
+use swarm_specs::{
+    defaults::PROGRESS_DEADLINE,
+    predicates::{
+        is_desired, is_live, is_node_gone, is_on_node, is_unplaced, is_unschedulable, may_run_tasks,
+    },
+};
 use swarm_state::{RestoreKind, Task, Volume, VolumeMove};
 use swarm_types::{
     NodeId, ServiceId, TaskState, Timestamp, claims::is_bind_path, limits::printable,

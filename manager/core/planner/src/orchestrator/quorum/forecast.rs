@@ -18,11 +18,10 @@ use crate::{
         service_pass::ServicePass,
     },
     planning_pass::PlanningPass,
-    predicates::is_live,
-    service_status::replicas,
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::{predicates::is_live, service_status::replicas};
 use swarm_state::{Service, Task};
 use swarm_types::{NodeId, TaskId};
 

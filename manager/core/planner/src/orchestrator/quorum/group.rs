@@ -3,8 +3,9 @@
 //! A sidecar stops with its task, and a task may be useless without its sidecar. So the stop of
 //! either counts for both services.
 
-use crate::{service_status::replicas, slots::SlotKey};
+use crate::slots::SlotKey;
 use std::sync::Arc;
+use swarm_specs::service_status::replicas;
 use swarm_state::{Service, State, Task, find_primary};
 use swarm_types::members::{MemberSettings, Quorum};
 

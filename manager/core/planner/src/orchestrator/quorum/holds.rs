@@ -12,11 +12,11 @@ use crate::{
     },
     plan::Progress,
     planning_pass::PlanningPass,
-    predicates::{is_live, is_unschedulable},
     slots::SlotKey,
-    volumes::mounts::slot_data,
 };
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_data::volumes::mounts::slot_data;
+use swarm_specs::predicates::{is_live, is_unschedulable};
 use swarm_state::{Service, State, Task};
 use swarm_types::{PIN_LABEL, PayloadVersionId, ServiceId};
 

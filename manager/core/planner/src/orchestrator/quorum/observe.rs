@@ -13,13 +13,15 @@ use crate::{
         service_pass::ServicePass,
     },
     planning_pass::PlanningPass,
-    predicates::{is_drained, is_live, is_on_node, is_ready, may_run_tasks},
     scheduler::filters::PlacementRequest,
-    service_status::replicas,
     sidecars::sidecars_of,
     slots::{Occupancy, SlotKey},
 };
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::{
+    predicates::{is_drained, is_live, is_on_node, is_ready, may_run_tasks},
+    service_status::replicas,
+};
 use swarm_state::{Node, Service, Task};
 use swarm_types::{NodeState, ServiceId};
 

@@ -18,16 +18,16 @@ use super::{
     stop_cause::StopCause,
 };
 use crate::{
-    orchestrator::service_pass::ServicePass,
-    planning_pass::PlanningPass,
-    predicates::{is_live, is_on_node, is_stop_final, is_unplaced},
-    service_status::job_size,
-    sidecars::is_sidecar_service,
-    slots::SlotKey,
-    specs::defaults::REPORT_GRACE,
-    volumes::mounts::{lasting_slot, slot_data},
+    orchestrator::service_pass::ServicePass, planning_pass::PlanningPass,
+    sidecars::is_sidecar_service, slots::SlotKey,
 };
 use std::collections::BTreeSet;
+use swarm_data::volumes::mounts::{lasting_slot, slot_data};
+use swarm_specs::{
+    defaults::REPORT_GRACE,
+    predicates::{is_live, is_on_node, is_stop_final, is_unplaced},
+    service_status::job_size,
+};
 use swarm_state::{CopyState, Task};
 use swarm_types::{Availability, NodeId, ServiceId, TaskState, UpdateState, claims::is_bind_path};
 

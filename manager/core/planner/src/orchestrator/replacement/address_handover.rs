@@ -19,10 +19,10 @@ use crate::{
     },
     orchestrator::service_pass::ServicePass,
     planning_pass::PlanningPass,
-    predicates::is_on_node,
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::predicates::is_on_node;
 use swarm_state::Task;
 use swarm_types::{ServiceId, TaskId};
 

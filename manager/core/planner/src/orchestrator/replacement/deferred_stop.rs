@@ -11,13 +11,12 @@ use super::{
     restart::should_restart,
     settings::{UpdateSettings, is_stop_first_singleton},
 };
-use crate::{
-    orchestrator::service_pass::ServicePass,
+use crate::{orchestrator::service_pass::ServicePass, slots::SlotKey};
+use swarm_data::volumes::mounts::{group_claims, has_anonymous_data};
+use swarm_specs::{
+    defaults::PROGRESS_DEADLINE,
     predicates::{is_desired, is_ready, is_unschedulable},
     service_status::replicas,
-    slots::SlotKey,
-    specs::defaults::PROGRESS_DEADLINE,
-    volumes::mounts::{group_claims, has_anonymous_data},
 };
 use swarm_state::{DeferredStop, Task};
 use swarm_types::{

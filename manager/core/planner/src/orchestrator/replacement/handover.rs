@@ -14,12 +14,12 @@ use super::{
 use crate::{
     allocator::slot_addresses,
     orchestrator::{affinity::awaits_displaced_task, service_pass::ServicePass},
-    predicates::{awaits_handover, is_live, is_unschedulable, task_to_replace},
     scheduler::filters::PlacementRequest,
     sidecars::sidecar_tasks,
     slots::SlotKey,
 };
 use std::sync::Arc;
+use swarm_specs::predicates::{awaits_handover, is_live, is_unschedulable, task_to_replace};
 use swarm_state::Task;
 use swarm_types::TaskState;
 

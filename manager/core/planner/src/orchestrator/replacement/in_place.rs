@@ -5,12 +5,8 @@
 //! off. The leader may have started a replacement, so the permit makes the node wait for a manager.
 //! No replacement elsewhere can write a local volume, so with that the node restarts the container.
 
-use crate::{
-    predicates::is_desired,
-    service_status::replicas,
-    specs::{Constraint, SpecConstraints},
-    volumes::mounts::{group_claims, is_sticky, slot_claims},
-};
+use swarm_data::volumes::mounts::{group_claims, is_sticky, slot_claims};
+use swarm_specs::{Constraint, SpecConstraints, predicates::is_desired, service_status::replicas};
 use swarm_state::{Service, State, Task};
 use swarm_types::{
     ServiceSpec, Timestamp,

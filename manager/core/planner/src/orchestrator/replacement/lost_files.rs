@@ -9,14 +9,14 @@
 
 use super::stop_cause::StopCause;
 use crate::{
-    kept_tasks::awaits_update,
-    orchestrator::service_pass::ServicePass,
-    predicates::{group_restarts_in_place, is_live, is_stop_final, restarts_in_place},
-    sidecars::sidecar_tasks,
+    kept_tasks::awaits_update, orchestrator::service_pass::ServicePass, sidecars::sidecar_tasks,
     slots::SlotKey,
-    specs::spec_diff::SpecDiff,
 };
 use std::{collections::BTreeSet, time::Duration};
+use swarm_specs::{
+    predicates::{group_restarts_in_place, is_live, is_stop_final, restarts_in_place},
+    spec_diff::SpecDiff,
+};
 use swarm_state::{Service, State, Task};
 use swarm_types::{SharedSpec, TaskState, volumes::VolumeUse};
 

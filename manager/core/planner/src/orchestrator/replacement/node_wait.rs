@@ -9,13 +9,15 @@ use crate::{
     accounting::affinities::Affinities,
     kept_tasks::{awaits_update, is_bound_to, is_of_former_site},
     planning_pass::PlanningPass,
-    predicates::{is_on_node, is_replica, is_stop_final, is_unplaced, restarts_in_place},
-    service_status::replicas,
     slots::SlotKey,
-    specs::SpecConstraints,
-    volumes::binding::Binding,
 };
 use std::{collections::BTreeMap, time::Duration};
+use swarm_data::volumes::binding::Binding;
+use swarm_specs::{
+    SpecConstraints,
+    predicates::{is_on_node, is_replica, is_stop_final, is_unplaced, restarts_in_place},
+    service_status::replicas,
+};
 use swarm_state::{Node, State, Task};
 use swarm_types::{
     Extensions, NodeId, TaskId, TaskState, causes::NO_NODE, schedule::format_duration,

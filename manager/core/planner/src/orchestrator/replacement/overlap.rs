@@ -10,16 +10,14 @@ use super::{
     step,
     stop_cause::StopCause,
 };
-use crate::{
-    orchestrator::service_pass::ServicePass,
-    plan::Progress,
+use crate::{orchestrator::service_pass::ServicePass, plan::Progress, slots::SlotKey};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_specs::{
+    defaults::PROGRESS_DEADLINE,
     predicates::{
         is_desired, is_drained, is_live, is_unschedulable, may_run_tasks, task_to_replace,
     },
-    slots::SlotKey,
-    specs::defaults::PROGRESS_DEADLINE,
 };
-use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::Task;
 use swarm_types::TaskState;
 

@@ -13,14 +13,16 @@ use super::{
 };
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
+    slots::SlotKey,
+};
+use std::sync::Arc;
+use swarm_specs::{
+    defaults::PROGRESS_DEADLINE,
     predicates::{
         awaits_first_run, awaits_verdict, ended_by_itself, is_before_first_run,
         is_created_by_update, is_desired, is_live, is_on_node, is_unschedulable,
     },
-    slots::SlotKey,
-    specs::defaults::PROGRESS_DEADLINE,
 };
-use std::sync::Arc;
 use swarm_state::{Service, Task};
 use swarm_types::{
     TaskState, Timestamp,

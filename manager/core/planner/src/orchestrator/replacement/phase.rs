@@ -5,8 +5,8 @@
 //! | stop-first | `Steady`, `Preparing`, `Starting`, `Steady` |
 //! | start-first | `Steady`, `Overlapping`, `Monitoring`, `Steady` |
 
-use crate::predicates::{is_desired, task_to_replace};
 use std::sync::Arc;
+use swarm_specs::predicates::{is_desired, task_to_replace};
 use swarm_state::Task;
 use swarm_types::TaskState;
 

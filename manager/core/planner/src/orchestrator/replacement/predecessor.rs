@@ -1,12 +1,8 @@
 //! Decides how long a new task waits for the tasks of its slot that are stopping.
 
-use crate::{
-    orchestrator::service_pass::ServicePass,
-    predicates::{is_desired, is_on_node},
-    sidecars::sidecar_tasks,
-    slots::SlotKey,
-};
+use crate::{orchestrator::service_pass::ServicePass, sidecars::sidecar_tasks, slots::SlotKey};
 use std::time::Duration;
+use swarm_specs::predicates::{is_desired, is_on_node};
 use swarm_state::{Predecessor, Task};
 use swarm_types::Timestamp;
 

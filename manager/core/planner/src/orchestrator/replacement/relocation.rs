@@ -12,13 +12,15 @@ use super::{
 };
 use crate::{
     orchestrator::{affinity::conflicting_services, service_pass::ServicePass},
-    predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
     scheduler::filters::{FilterFailures, PlacementRequest},
     sidecars::outgrown_slots,
     slots::SlotKey,
-    specs::defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
 };
 use std::sync::Arc;
+use swarm_specs::{
+    defaults::{PROGRESS_DEADLINE, UPDATE_MONITOR, duration},
+    predicates::{is_desired, is_live, is_on_node, is_unplaced, is_unschedulable, may_run_tasks},
+};
 use swarm_state::{RebalanceMove, Task};
 use swarm_types::{
     NodeId, NodeState, Timestamp,

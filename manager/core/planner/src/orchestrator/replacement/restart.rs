@@ -5,13 +5,12 @@ use super::{
     predecessor::{running_predecessor, stopping_predecessor},
     stop_cause::StopCause,
 };
-use crate::{
-    orchestrator::service_pass::ServicePass,
-    predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
-    slots::SlotKey,
-    specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
-};
+use crate::{orchestrator::service_pass::ServicePass, slots::SlotKey};
 use std::time::Duration;
+use swarm_specs::{
+    defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW},
+    predicates::{ended_by_itself, is_live, is_misassigned, task_to_replace},
+};
 use swarm_state::{NodeFailure, Task};
 use swarm_types::{
     Availability, TaskState, Timestamp,

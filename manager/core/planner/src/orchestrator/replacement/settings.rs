@@ -1,16 +1,14 @@
 //! Resolves a service's update or rollback configuration into the limits and timeouts that all
 //! replacements follow.
 
-use crate::{
-    planning_pass::PlanningPass,
+use crate::planning_pass::PlanningPass;
+use std::time::Duration;
+use swarm_data::volumes::mounts::group_claims;
+use swarm_specs::{
+    defaults::{PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration},
     predicates::{active_update_config, awaits_verdict, has_fixed_address, starts_first},
     service_status::replicas,
-    specs::defaults::{
-        PROGRESS_DEADLINE, STOP_GRACE, UPDATE_MONITOR, UPDATE_PARALLELISM, duration,
-    },
-    volumes::mounts::group_claims,
 };
-use std::time::Duration;
 use swarm_state::{Service, State, Task};
 use swarm_types::{FailureAction, HealthConfig, Timestamp};
 

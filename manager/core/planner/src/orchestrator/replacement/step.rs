@@ -7,13 +7,12 @@ use super::{
     settings::UpdateSettings,
     stop_cause::StopCause,
 };
-use crate::{
-    orchestrator::service_pass::ServicePass,
-    predicates::{is_desired, is_live, is_on_node},
-    slots::SlotKey,
-    specs::defaults::PROGRESS_DEADLINE,
-};
+use crate::{orchestrator::service_pass::ServicePass, slots::SlotKey};
 use std::{cmp::Reverse, sync::Arc};
+use swarm_specs::{
+    defaults::PROGRESS_DEADLINE,
+    predicates::{is_desired, is_live, is_on_node},
+};
 use swarm_state::Task;
 use swarm_types::TaskState;
 

@@ -17,15 +17,14 @@ use super::{
     stop_cause::StopCause,
 };
 use crate::{
-    allocator::reservations::passes_address_on,
-    orchestrator::service_pass::ServicePass,
-    predicates::{group_restarts_in_place, is_desired, is_on_node, is_replica, is_stop_final},
-    scheduler::filters::PlacementRequest,
-    sidecars::sidecar_tasks,
-    slots::SlotKey,
-    volumes::mounts::has_anonymous_data,
+    allocator::reservations::passes_address_on, orchestrator::service_pass::ServicePass,
+    scheduler::filters::PlacementRequest, sidecars::sidecar_tasks, slots::SlotKey,
 };
 use std::sync::Arc;
+use swarm_data::volumes::mounts::has_anonymous_data;
+use swarm_specs::predicates::{
+    group_restarts_in_place, is_desired, is_on_node, is_replica, is_stop_final,
+};
 use swarm_state::{Change, Object, Task};
 use swarm_types::{CauseKind, TaskId, TaskState, Timestamp};
 

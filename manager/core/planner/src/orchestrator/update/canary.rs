@@ -12,9 +12,9 @@ use crate::{
         replacement::{settings::UpdateSettings, stop_cause::StopCause},
         service_pass::ServicePass,
     },
-    predicates::{awaits_verdict, ended_by_itself, is_desired},
     slots::SlotKey,
 };
+use swarm_specs::predicates::{awaits_verdict, ended_by_itself, is_desired};
 use swarm_types::{FailureAction, UpdateState};
 
 /// Rolls back if the slot's canary task has ended, has crashed, does not start or stays unhealthy.

@@ -4,7 +4,7 @@
 //! rotates a secret usually removes the old one at once, so the previous spec may be unusable for a
 //! rollback.
 
-use crate::predicates::needs_ingress;
+use swarm_specs::predicates::needs_ingress;
 use swarm_state::State;
 use swarm_types::{ConfigId, NetworkId, SecretId, ServiceSpec};
 

@@ -10,10 +10,10 @@ use crate::{
         causes::outdated::is_part_of_update, replacement::settings::UpdateSettings,
         service_pass::ServicePass,
     },
-    predicates::{awaits_verdict, is_created_by_update, last_end},
     slots::SlotKey,
 };
 use std::sync::Arc;
+use swarm_specs::predicates::{awaits_verdict, is_created_by_update, last_end};
 use swarm_state::{Service, Task};
 
 /// Whether the update must stay open, because its first late task has yet to run. Schedules a pass

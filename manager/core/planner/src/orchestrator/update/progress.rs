@@ -18,10 +18,10 @@ use crate::{
         service_pass::ServicePass,
     },
     plan::Progress,
-    predicates::{awaits_verdict, is_created_by_update},
     slots::SlotKey,
 };
 use std::collections::BTreeSet;
+use swarm_specs::predicates::{awaits_verdict, is_created_by_update};
 use swarm_state::Service;
 use swarm_types::Timestamp;
 

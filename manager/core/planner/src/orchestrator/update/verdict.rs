@@ -4,7 +4,6 @@ use super::{
     dependencies::missing_dependencies,
     late_tasks::{is_late_task, is_unhealthy},
 };
-use crate::predicates::is_rolling_back;
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
@@ -14,10 +13,13 @@ use crate::{
         replacement::{lost_files::mark_losses_of_rollback, settings::UpdateSettings},
         service_pass::ServicePass,
     },
-    predicates::{is_created_by_update, is_desired, last_end},
     rollbacks::rollback_versions,
     slots::SlotKey,
-    specs::admission::SpecAdmission,
+};
+use swarm_specs::predicates::is_rolling_back;
+use swarm_specs::{
+    admission::SpecAdmission,
+    predicates::{is_created_by_update, is_desired, last_end},
 };
 use swarm_state::{Rollout, Service, State, StoredSpec, Task, UNHEALTHY_GRACE};
 use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};

@@ -6,11 +6,9 @@
 //! It asks for the leader's next step, because the stored obstacle may be a pass behind.
 
 use super::{MissingCopy, RecoveryObstacle, RecoveryStep};
-use crate::{
-    predicates::{is_node_gone, is_ready},
-    volume_moves::restore_group::{RestoreGroup, UsingSlot},
-    volumes::records::VolumeRecords,
-};
+use crate::volume_moves::restore_group::{RestoreGroup, UsingSlot};
+use swarm_data::volumes::records::VolumeRecords;
+use swarm_specs::predicates::{is_node_gone, is_ready};
 use swarm_state::State;
 use swarm_types::{
     IdSource, NodeState, Timestamp,

@@ -3,7 +3,7 @@
 use super::{add_subnet, network, on};
 use crate::world::{World, constrain, label};
 use std::sync::Arc;
-use swarm_planner::volumes::forget_volume;
+use swarm_data::volumes::forget_volume;
 use swarm_state::{Change, Object, ServiceSlot};
 use swarm_types::{
     ADDRESS_LABEL, Actor, Mount, NetworkId, NodeState, ServiceSpec, TaskState, UpdateConfig,

@@ -5,11 +5,8 @@ use crate::{
     world::{GIB, World, constrain, label, reserve_memory, restart},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use swarm_planner::{
-    predicates::is_stop_final,
-    service_status::service_status,
-    volumes::{adopt_slot_volume, adopt_volume, forget_volume},
-};
+use swarm_data::volumes::{adopt_slot_volume, adopt_volume, forget_volume};
+use swarm_specs::{predicates::is_stop_final, service_status::service_status};
 use swarm_state::{Change, Cluster, Object, Task};
 use swarm_types::{
     Actor, Mount, NodeState, ReplicatedJob, RestartCondition, ServiceMode, ServiceSpec, TaskId,

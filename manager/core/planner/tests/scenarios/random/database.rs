@@ -6,7 +6,7 @@ use super::{operator::Refusal, pick};
 use crate::world::{World, label};
 use std::sync::Arc;
 use swarm_fixtures::{check_failing, check_passing, check_pending, passing_probe};
-use swarm_planner::predicates::{is_on_node, is_stop_final};
+use swarm_specs::predicates::{is_on_node, is_stop_final};
 use swarm_state::{Task, find_primary};
 use swarm_types::{
     Mount, NodeState, ServiceSpec, TaskState, TaskStatus,

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_planner::volumes::{
+use swarm_data::volumes::{
     claimed_copies, record_conditions, record_search, release_unused_copies, volumes_to_search,
 };
 use swarm_state::{Change, State, Task};

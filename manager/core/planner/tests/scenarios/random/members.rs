@@ -10,10 +10,10 @@ use super::{
     stops::{has_placement_rules, is_node_down, is_requested, may_run},
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_planner::{
+use swarm_specs::{
+    is_up_to_date,
     predicates::{is_on_node, is_stop_final},
     service_status::replicas,
-    specs::is_up_to_date,
 };
 use swarm_state::{Service, State, Task, find_primary, find_unconfirmed_primary, is_primary};
 use swarm_types::{Availability, NodeState, TaskState, UpdateState};

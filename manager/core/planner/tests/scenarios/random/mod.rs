@@ -564,7 +564,7 @@ proptest! {
             let desired = || chaos.world.state.tasks().filter(|t| !t.is_canary() && t.desired_state <= TaskState::Running);
             let slots: BTreeSet<u64> = desired().map(|t| t.slot).collect();
             let service = chaos.world.get("web");
-            prop_assert_eq!(slots.len() as u64, swarm_planner::service_status::replicas(service));
+            prop_assert_eq!(slots.len() as u64, swarm_specs::service_status::replicas(service));
             prop_assert!(service.canary.is_none() || desired().all(|t| t.spec != service.current.template), "a replica has the canary's spec");
             let runs: BTreeSet<u64> = desired().filter(|t| t.status.state == TaskState::Running).map(|t| t.slot).collect();
             excused.extend(slots.difference(&known));

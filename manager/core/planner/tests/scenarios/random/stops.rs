@@ -2,11 +2,11 @@
 
 use super::members;
 use crate::world::World;
-use swarm_planner::{
-    orchestrator::has_container_files,
+use swarm_planner::orchestrator::has_container_files;
+use swarm_specs::{
+    has_current_spec,
     predicates::{is_on_node, is_stop_final},
     service_status::replicas,
-    specs::has_current_spec,
 };
 use swarm_state::{State, Task};
 use swarm_types::{Availability, NodeState, TaskState, placement::Affinity};

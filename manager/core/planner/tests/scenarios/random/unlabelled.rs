@@ -11,7 +11,8 @@ use super::{
 };
 use crate::world::{World, constrain, label};
 use proptest::{prelude::*, sample::subsequence};
-use swarm_planner::{service_status::replicas, volumes::check_shared_copies};
+use swarm_data::volumes::check_shared_copies;
+use swarm_specs::service_status::replicas;
 use swarm_types::{
     Mount, MountType, NodeState, ReplicatedJob, ReplicatedService, STACK_LABEL, ServiceMode,
     ServiceSpec, TaskState, sidecar::SIDECAR_LABEL,

@@ -17,21 +17,23 @@ use crate::{
 };
 use proptest::prelude::*;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use swarm_data::volumes::{record_search, volumes_to_search};
 use swarm_planner::{
     autoscale::scaled_service,
     canary::CanaryJudge,
     commands::{rollback_service, update_service},
     cron::run_job,
     payloads::{plan_payloads, replace_payload_data},
-    predicates::{is_desired, is_on_node, is_stop_final},
     quorum::{UpdateScope, forecast_write, plan_overrides},
     rebalance::{cancel_rebalance, plan_rebalance, rebalance_status},
-    service_status::{replicas, service_status},
-    specs::{SpecConstraints, is_up_to_date},
     volume_moves::{
         RestoreRequest, cancel_move, end_copy_pass, plan_node_restore, start_move, start_restore,
     },
-    volumes::{record_search, volumes_to_search},
+};
+use swarm_specs::{
+    SpecConstraints, is_up_to_date,
+    predicates::{is_desired, is_on_node, is_stop_final},
+    service_status::{replicas, service_status},
 };
 use swarm_state::{Change, Object, Task};
 use swarm_types::{

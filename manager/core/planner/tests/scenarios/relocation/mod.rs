@@ -5,7 +5,8 @@ mod properties;
 mod rebalance;
 
 use crate::world::{World, label};
-use swarm_planner::{predicates::is_on_node, rebalance::plan_rebalance};
+use swarm_planner::rebalance::plan_rebalance;
+use swarm_specs::predicates::is_on_node;
 use swarm_types::{placement::*, *};
 
 fn with(names: &str) -> impl FnOnce(&mut ServiceSpec) {

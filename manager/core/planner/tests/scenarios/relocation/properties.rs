@@ -5,10 +5,8 @@ use crate::{
 };
 use proptest::prelude::*;
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_planner::{
-    predicates::{is_desired, is_unschedulable},
-    rebalance::rebalance_status,
-};
+use swarm_planner::rebalance::rebalance_status;
+use swarm_specs::predicates::{is_desired, is_unschedulable};
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -171,7 +171,7 @@ fn an_equivalent_template_replaces_no_task() {
     // docker-py sends all defaults with every update, and the docker CLI sends empty privileges for
     // stacks. Neither is a change.
     world.update("web", |spec| {
-        *spec = swarm_planner::specs::insert_defaults(spec);
+        *spec = swarm_specs::insert_defaults(spec);
         spec.task_template.container_spec.as_mut().expect("has a container").privileges =
             Some(Privileges::default());
     });

@@ -1,7 +1,7 @@
 //! Tests that an anonymous volume belongs to its slot.
 
 use super::*;
-use swarm_planner::{
+use swarm_data::{
     backups::Coverage,
     volumes::{
         has_anonymous_data, image_volume_rules, slot_holders, slot_volumes, take_over_volumes,

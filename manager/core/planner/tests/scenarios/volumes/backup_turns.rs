@@ -3,7 +3,7 @@
 use super::backups::{describe, settings};
 use super::*;
 use swarm_access::ClientGroup;
-use swarm_planner::backups::{
+use swarm_data::backups::{
     self, BackupStep, Coverage, ProgressWatch, RunningStep, StepAction, StepOutput, WorkKind,
     WorkVerdict, find_long_waits,
 };

@@ -10,7 +10,7 @@ mod share;
 
 use super::*;
 use std::collections::BTreeMap;
-use swarm_planner::backups::{self, BackupError, BackupStep, Coverage, StepAction, StepOutput};
+use swarm_data::backups::{self, BackupError, BackupStep, Coverage, StepAction, StepOutput};
 use swarm_state::{BackupRunKind, BackupSettings, BackupSnapshot, BackupSource};
 use swarm_types::backups::policy::{
     DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, KEEP_LABEL, SCHEDULE_LABEL,

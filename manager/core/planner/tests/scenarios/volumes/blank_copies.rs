@@ -1,9 +1,8 @@
 //! Tests that a copy counts as blank only while its node would report the first file.
 
 use super::*;
-use swarm_planner::{
-    backups::FormerHosts, restored_nodes::plan_restored_nodes, volumes::withdraw_blank_reports,
-};
+use swarm_data::{backups::FormerHosts, volumes::withdraw_blank_reports};
+use swarm_planner::restored_nodes::plan_restored_nodes;
 use swarm_types::claims::{CopyCondition, CopyReport};
 
 fn report(world: &mut World, condition: CopyCondition, is_blank: bool) {

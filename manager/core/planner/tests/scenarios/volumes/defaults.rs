@@ -1,7 +1,7 @@
 //! Tests what becomes of the data of a service that has no label.
 
 use super::*;
-use swarm_planner::volumes::{check_shared_copies, check_sole_writers};
+use swarm_data::volumes::{check_shared_copies, check_sole_writers};
 use swarm_types::{
     claims::{CopyCondition, DISPOSABLE_LABEL, SHARED_LABEL},
     volumes::WRITERS_LABEL,
@@ -9,8 +9,9 @@ use swarm_types::{
 
 /// Stores what n1 has found in the copy.
 fn observe(world: &mut World, name: &str, condition: CopyCondition, is_blank: bool) {
-    let mut volume = Volume::clone(world.state.volumes().named(name).unwrap());
-    let copy = volume.copies.get_mut(&world.node_id("n1")).unwrap();
+    let mut volume =
+        Volume::clone(world.state.volumes().named(name).expect("the data has a record"));
+    let copy = volume.copies.get_mut(&world.node_id("n1")).expect("n1 has a copy");
     copy.condition = condition;
     copy.is_blank = is_blank;
     world.commit(Actor::Planner, vec![Change::update(Object::Volume(Arc::new(volume)))]);

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::sidecars::sidecar_of;
+use swarm_data::volumes::autoscale_warning;
 use swarm_planner::sidecars::{SidecarError, check_sidecar_pairs};
-use swarm_planner::volumes::autoscale_warning;
 use swarm_types::autoscale::{AUTOSCALE_LABEL, AutoscaleError, AutoscalePolicy};
 use swarm_types::members::MemberRole;
 

@@ -8,9 +8,11 @@ mod ties;
 mod whole_node;
 
 use super::*;
-use swarm_planner::backups::{self, Coverage};
-use swarm_planner::{backups::FormerHosts, restored_nodes::plan_restored_nodes};
-use swarm_planner::{service_status::service_status, task_reports::record_statuses};
+use swarm_data::backups::FormerHosts;
+use swarm_data::backups::{self, Coverage};
+use swarm_planner::restored_nodes::plan_restored_nodes;
+use swarm_planner::task_reports::record_statuses;
+use swarm_specs::service_status::service_status;
 use swarm_state::{BackupSettings, BackupSnapshot, BackupSource, Cluster};
 use swarm_types::backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL};
 use swarm_types::backups::{BackupKey, BackupTarget};

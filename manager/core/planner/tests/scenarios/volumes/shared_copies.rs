@@ -1,7 +1,7 @@
 //! Tests the updates after which a copy of several replicas has one writer.
 
 use super::*;
-use swarm_planner::volumes::check_shared_copies;
+use swarm_data::volumes::check_shared_copies;
 use swarm_types::{members::QUORUM_LABEL, volumes::WRITERS_LABEL};
 
 /// Runs `db.1` and `db.2` on one copy on n1.

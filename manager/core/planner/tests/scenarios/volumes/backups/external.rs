@@ -1,7 +1,7 @@
 //! Tests the backups of network storage and of the volumes of plugins.
 
 use super::*;
-use swarm_planner::volumes::{claimed_copies, record_conditions};
+use swarm_data::volumes::{claimed_copies, record_conditions};
 use swarm_types::claims::{CopyCondition, CopyReport};
 use swarm_types::{Driver, VolumeOptions};
 

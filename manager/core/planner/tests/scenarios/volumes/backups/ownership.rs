@@ -1,7 +1,7 @@
 //! Tests which of several swarms writes to a shared target, and which state a restore takes.
 
 use super::*;
-use swarm_planner::backups::{FormerHosts, OwnershipDecision};
+use swarm_data::backups::{FormerHosts, OwnershipDecision};
 use swarm_state::{Cluster, Object, TargetOwnership};
 use swarm_types::backups::epochs::{EpochRecord, NoSavedState, SavedState, TargetSurvey};
 

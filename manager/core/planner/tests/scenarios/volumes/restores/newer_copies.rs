@@ -1,7 +1,7 @@
 //! Tests that each way to replace a copy tells whether that copy is the newer one.
 
 use super::*;
-use swarm_planner::volumes::{
+use swarm_data::volumes::{
     confirm_copies, end_copy_search, list_copies_to_confirm, newer_copies, require_known_age,
     require_not_older, start_copy_search, warn_of_forgotten_writer,
 };

@@ -13,7 +13,7 @@ fn describe_parts(world: &World) -> Vec<String> {
 fn saved_peers() -> World {
     let mut world = saved(peers("data"));
     for host in ["n3", "n2", "n1"] {
-        let stored = swarm_planner::volumes::backup_of(&world.state, "data", world.node_id(host));
+        let stored = swarm_data::volumes::backup_of(&world.state, "data", world.node_id(host));
         let mut source = stored.expect("each member has a backup").clone();
         source.snapshots[0].time = world.now;
         world.commit(Actor::Planner, vec![Change::update(Object::BackupSource(Arc::new(source)))]);

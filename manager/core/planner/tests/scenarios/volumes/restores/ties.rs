@@ -1,9 +1,9 @@
 //! Tests that a tie follows its data, and that no rollback undoes that.
 
 use super::*;
-use swarm_planner::specs::{SpecConstraints, add_tie};
+use swarm_data::volumes::{list_copies_to_confirm, newer_copies, require_not_older};
 use swarm_planner::volume_moves::{add_tie_return, delete_unused_homes, end_renamed_homes};
-use swarm_planner::volumes::{list_copies_to_confirm, newer_copies, require_not_older};
+use swarm_specs::{SpecConstraints, add_tie};
 use swarm_state::{Batch, Home, Requirement, Task};
 use swarm_types::{
     STACK_LABEL, StackPolicyId, access::StackPolicy, deploy::COMPOSE_LABEL, restart::RESTART_LABEL,

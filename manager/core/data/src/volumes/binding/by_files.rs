@@ -1,0 +1,116 @@
+//! Binds a slot without a label to the copies that have files.
+//!
+//! For example, `db` has one replica and has written to `data` on n1, so its next task waits for
+//! n1. `blog` has left `uploads` empty on n1. It returns there if it can, and otherwise starts on
+//! another node.
+
+use super::{Binding, SlotLocation, SlotRequest};
+use crate::{
+    mount_plan::{DataPlacement, MountPlan},
+    volumes::{
+        contents::{CopyContents, SlotCopy},
+        mounts::{lasting_slot, owner_of},
+        obstacle::VolumeObstacle,
+        records::VolumeRecords,
+    },
+};
+use swarm_state::{CopyState, Service, Task, Volume, VolumeCopy};
+use swarm_types::{NodeId, volumes::VolumeWriters};
+
+impl SlotRequest<'_, '_> {
+    /// `volumes` are the records whose placement is [`DataPlacement::WithFiles`].
+    pub(super) fn bind_by_files(&self, volumes: &[&Volume]) -> Binding {
+        let filled = Vec::from_iter(volumes.iter().map(|volume| self.drop_empty_copies(volume)));
+        let filled = Vec::from_iter(&filled);
+
+        match self.locate(&filled) {
+            Ok(SlotLocation::On(node, volume)) => self.bind_to_data(volumes, node, volume),
+            Ok(SlotLocation::Nowhere) => self.bind_to_empty(volumes),
+            // A nightly job has run on three nodes. It does not start empty on any of them.
+            Err(VolumeObstacle::Ambiguous { .. }) => match self.find_home(&filled) {
+                Binding::Home { node, volume } => Binding::Node { node, volume },
+                _ => self.bind_to_empty(volumes),
+            },
+            Err(obstacle) => Binding::Blocked(obstacle),
+        }
+    }
+
+    fn drop_empty_copies(&self, volume: &Volume) -> Volume {
+        let mut filled = volume.clone();
+        filled.copies.retain(|node, copy| {
+            copy.state == CopyState::Kept
+                || self.is_about_to_be_filled(*node, copy)
+                || judge_contents(self.records, self.owner, self.task, volume, *node)
+                    == CopyContents::Files
+        });
+        filled
+    }
+
+    /// `app` and `worker` are deployed together and share `uploads`. The second one follows the
+    /// first, unless its constraints forbid that.
+    fn is_about_to_be_filled(&self, node: NodeId, copy: &VolumeCopy) -> bool {
+        let own_name = &self.owner.current.spec.name;
+        let is_own = copy.slots.contains_key(own_name);
+        let has_service =
+            copy.slots.keys().any(|service| self.records.state.service_named(service).is_some());
+
+        copy.state == CopyState::Planned && !is_own && has_service && self.fits(node)
+    }
+
+    /// Prefers the node of an empty copy, so that the services that share it stay together.
+    fn bind_to_empty(&self, volumes: &[&Volume]) -> Binding {
+        let (excluded, of_related) = match self.bind_new(volumes) {
+            Binding::New { excluded, preferred } => (excluded, preferred),
+            blocked => return blocked,
+        };
+
+        let of_empty = match self.locate(volumes) {
+            Ok(SlotLocation::On(node, _)) if !excluded.contains(&node) => Some(node),
+            _ => None,
+        };
+        Binding::New { excluded, preferred: of_empty.or(of_related) }
+    }
+}
+
+impl VolumeRecords<'_> {
+    /// Returns the copy that is empty so far, and that the previous task of the slot may still fill.
+    /// Until its node has reported that, `task` may start on no other node.
+    pub fn find_unsettled_copy(&self, task: &Task) -> Option<(NodeId, String)> {
+        let owner = owner_of(self.state, task.service_id?)?;
+        let slot = lasting_slot(task)?;
+
+        // With several writers, the successor starts before the previous task stops.
+        let is_awaited = |plan: &MountPlan<'_>| {
+            plan.placement == DataPlacement::WithFiles
+                && plan.claim.writes()
+                && plan.writers == VolumeWriters::One
+        };
+
+        for plan in self.plan_mounts(owner, task.spec, slot).into_iter().filter(is_awaited) {
+            let Some(volume) = self.get(&plan.name) else { continue };
+
+            for (node, copy) in volume.homes() {
+                let is_own = copy.has_slot(&owner.current.spec.name, slot);
+                if is_own
+                    && judge_contents(self, owner, task, volume, node) == CopyContents::Unsettled
+                {
+                    return Some((node, plan.name));
+                }
+            }
+        }
+
+        None
+    }
+}
+
+fn judge_contents(
+    records: &VolumeRecords<'_>,
+    owner: &Service,
+    task: &Task,
+    volume: &Volume,
+    node: NodeId,
+) -> CopyContents {
+    let copy = &volume.copies[&node];
+    let of_slot = SlotCopy { service: owner.id, slot: task.slot, name: &volume.name, node, copy };
+    of_slot.judge_contents(records.state)
+}
