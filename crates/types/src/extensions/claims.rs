@@ -155,9 +155,7 @@ impl<'a> DataClaim<'a> {
         labels: &'a Labels,
     ) -> impl Iterator<Item = Self> {
         mounts.filter_map(move |mount| {
-            let is_declared = |label| {
-                declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
-            };
+            let is_declared = |label| declares_target(labels, label, &mount.target);
             let storage = Storage::of(mount)?;
 
             // The labels of the service override what the mount suggests.
@@ -185,8 +183,7 @@ impl<'a> DataClaim<'a> {
     #[must_use]
     pub fn is_exclusive(self, spec: &ServiceSpec) -> bool {
         let allows_many = writers_label(&spec.labels) == Some(VolumeWriters::Many);
-        let is_shared = declared_targets(&spec.labels, SHARED_LABEL)
-            .any(|target| target == Path::new(&self.mount.target));
+        let is_shared = declares_target(&spec.labels, SHARED_LABEL, &self.mount.target);
         // A log shipper on each node binds `/var/log`, or a backup tool binds `/`.
         let is_of_host =
             self.storage == Storage::Bind && (spec.mode.is_global() || self.source() == "/");
@@ -272,11 +269,17 @@ pub fn declared_targets<'a>(
     labels: &'a Labels,
     label: &str,
 ) -> impl Iterator<Item = &'a Path> + use<'a> {
-    labels
-        .get(label)
-        .into_iter()
-        .flat_map(|value| value.split(','))
-        .map(|target| Path::new(target.trim()))
+    labels.get(label).into_iter().flat_map(|value| parse_targets(value))
+}
+
+/// Whether the label lists this path in the container.
+#[must_use]
+pub fn declares_target(labels: &Labels, label: &str, target: impl AsRef<Path>) -> bool {
+    declared_targets(labels, label).any(|declared| declared == target.as_ref())
+}
+
+pub(super) fn parse_targets(value: &str) -> impl Iterator<Item = &Path> {
+    value.split(',').map(|target| Path::new(target.trim()))
 }
 
 /// Whether the name of a record is the path of a bind. No volume has such a name.

@@ -381,7 +381,7 @@ const fn targets_label(name: &'static str) -> Label {
         since: Release::V0_2,
         expected: "the targets of mounts, such as /cache,/tmp",
         parse: |_, value| {
-            value.split(',').all(|target| target.trim().starts_with('/')).then_some(())
+            claims::parse_targets(value).all(|target| target.has_root()).then_some(())
         },
     }
 }

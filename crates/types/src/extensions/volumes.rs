@@ -56,6 +56,11 @@ pub fn sticky_label(labels: &Labels) -> Option<bool> {
     labels.get(STICKY_LABEL)?.parse().ok()
 }
 
+#[must_use]
+pub fn has_tied_label(labels: &Labels) -> bool {
+    labels.contains_key(TIED_LABEL)
+}
+
 /// Whether the mount is a named volume whose data is on one node.
 #[must_use]
 pub fn is_local_volume(mount: &Mount) -> bool {

@@ -10,12 +10,12 @@
 //! Invariant: whatever is not saved has a [`CoverageGap`]. Only [`CoverageGap::is_omission`] decides
 //! that a backup is complete without it.
 
-use std::{collections::BTreeSet, path::Path};
+use std::collections::BTreeSet;
 use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
     Driver, ImageSharing, Labels, Mount, MountType,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declared_targets, is_host_path},
+    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declares_target, is_host_path},
     validate::ImageReference,
 };
 
@@ -138,7 +138,7 @@ impl MountNeed<'_> {
         use BackupDemand::{Backup, Gap};
 
         let mount = self.mount;
-        let has = |label| declares(self.labels, label, mount);
+        let has = |label| declares_target(self.labels, label, &mount.target);
         let is_external = self.find_site() != DataSite::Disk;
 
         Some(match Storage::of(mount) {
@@ -194,7 +194,7 @@ impl MountNeed<'_> {
         let mut templates = self.mount.source.split("{{").skip(1);
         let mut drivers = self.mount.volume_options.iter().flat_map(|own| &own.driver_config);
 
-        if declares(self.labels, INCLUDE_LABEL, self.mount) {
+        if declares_target(self.labels, INCLUDE_LABEL, &self.mount.target) {
             None
         } else if templates.any(|template| template.contains(".Node.")) {
             Some(CoverageGap::NodeName)
@@ -209,11 +209,7 @@ impl MountNeed<'_> {
 /// `labels` are those of the service.
 #[must_use]
 pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
-    declares(labels, EXCLUDE_LABEL, mount)
-}
-
-fn declares(labels: &Labels, label: &str, mount: &Mount) -> bool {
-    declared_targets(labels, label).any(|target| target == Path::new(&mount.target))
+    declares_target(labels, EXCLUDE_LABEL, &mount.target)
 }
 
 /// The image of a service that the backups lack.

@@ -15,7 +15,7 @@ use swarm_types::{
     anonymous_volumes::{
         AnonymousOwner, SlotVolumes, anonymous_label, clean_target, has_other_mount,
     },
-    claims::{DISPOSABLE_LABEL, declared_targets},
+    claims::{DISPOSABLE_LABEL, declared_targets, declares_target},
     volumes::is_generated_name,
 };
 
@@ -105,8 +105,8 @@ pub(super) fn kept_mounts<'a>(
 }
 
 fn gives_up_target(service: &Service, template: &TaskSpec, target: &str) -> bool {
-    let mut disposable = declared_targets(&service.current.spec.labels, DISPOSABLE_LABEL);
-    has_other_mount(template, target) || disposable.any(|path| path == Path::new(target))
+    has_other_mount(template, target)
+        || declares_target(&service.current.spec.labels, DISPOSABLE_LABEL, target)
 }
 
 /// Returns the recorded mounts of one slot, by their targets.

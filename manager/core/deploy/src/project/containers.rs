@@ -9,7 +9,6 @@ use super::{
     ProjectPlan,
     inventory::{Inventory, owner_name},
 };
-use std::path::Path;
 use swarm_data::volumes::{has_anonymous_data, take_over_volumes};
 use swarm_specs::SpecConstraints;
 use swarm_state::Task;
@@ -18,7 +17,7 @@ use swarm_types::{
     anonymous_volumes::{
         ANONYMOUS_LABEL, AnonymousOwner, VolumesByTarget, anonymous_label, has_other_mount,
     },
-    claims::{DISPOSABLE_LABEL, DataClaim, declared_targets},
+    claims::{DISPOSABLE_LABEL, DataClaim, declares_target},
     deploy::StackSpec,
     restart::{NODE_WAIT_LABEL, RESTART_LABEL, RestartRules},
     sidecar::is_sidecar,
@@ -91,8 +90,7 @@ fn find_own_volumes(
     let mut volumes = of_node.get(&task.id).cloned().unwrap_or_default();
     volumes.retain(|target, name| {
         let is_of_primary = of_primary.is_some_and(|shared| shared.get(target) == Some(&*name));
-        let is_disposable =
-            declared_targets(&spec.labels, DISPOSABLE_LABEL).any(|path| path == Path::new(target));
+        let is_disposable = declares_target(&spec.labels, DISPOSABLE_LABEL, target);
         !is_of_primary && !is_disposable && !has_other_mount(template, target)
     });
     Some(volumes)

@@ -9,7 +9,7 @@ use std::{
 };
 use swarm_specs::{Constraint, SpecConstraints};
 use swarm_state::{Change, Cluster, Home, Object, Requirement, State};
-use swarm_types::{ServiceSpec, access::stack_of, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
+use swarm_types::{ServiceSpec, access::stack_of, deploy::COMPOSE_LABEL, volumes::has_tied_label};
 
 /// One tie of one service.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -98,7 +98,7 @@ pub fn end_renamed_homes(
     let continued = match stored {
         Some(stored) => SpecConstraints::of(stored).texts,
         // After `stack rm`, the same file must lead to the same data.
-        None if spec.labels.contains_key(TIED_LABEL) => own.texts,
+        None if has_tied_label(&spec.labels) => own.texts,
         None if spec.labels.contains_key(COMPOSE_LABEL) => own.texts,
         None => &[],
     };

@@ -1,7 +1,7 @@
 //! Lets the home of an adopted service follow its data from a lost node.
 //!
 //! For example, `web` binds `/srv/uploads` on n1 and n2. `swarm adopt` has given it the constraint
-//! `node.hostname in (n1, n2)` and [`TIED_LABEL`]. The restore of n1's files on n4 stores the home
+//! `node.hostname in (n1, n2)` and `swarm.volume.tied`. The restore of n1's files on n4 stores the home
 //! `(n2, n4)` for it.
 //!
 //! Invariant: the name of a live node stays in the home, so no running task loses its node.
@@ -13,7 +13,7 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_specs::{SpecConstraints, predicates::is_node_gone};
 use swarm_state::{BackupSource, State, VolumeMove};
-use swarm_types::{ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::TIED_LABEL};
+use swarm_types::{ServiceSpec, SharedSpec, deploy::COMPOSE_LABEL, volumes::has_tied_label};
 
 /// What one restore changes for one service. The host names are in lower case.
 #[derive(Default)]
@@ -90,7 +90,7 @@ fn find_lost_hostname(group: RestoreGroup<'_>, name: &str) -> Option<String> {
 
 /// The data of a sidecar is recorded for its primary.
 pub(super) fn is_tied(state: &State, spec: &ServiceSpec) -> bool {
-    spec.labels.contains_key(TIED_LABEL) && state.primary_of(spec).is_none()
+    has_tied_label(&spec.labels) && state.primary_of(spec).is_none()
 }
 
 /// Returns the host names of the home. A Compose project has its own kind of tie.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path};
 use swarm_state::Volume;
 use swarm_types::{
     Mount, MountType, ServiceSpec,
-    claims::{DISPOSABLE_LABEL, declared_targets},
+    claims::{DISPOSABLE_LABEL, declares_target},
     volumes::is_generated_name,
 };
 
@@ -111,7 +111,7 @@ fn gives_up_target(spec: &ServiceSpec, target: &Path) -> bool {
         !is_anonymous && Path::new(&mount.target) == target
     });
 
-    has_other_mount || declared_targets(&spec.labels, DISPOSABLE_LABEL).any(|path| path == target)
+    has_other_mount || declares_target(&spec.labels, DISPOSABLE_LABEL, target)
 }
 
 /// Finds an anonymous volume that the service had before `stack rm`, and would not mount again.
