@@ -6,10 +6,10 @@ use crate::error::{CliError, CliResult};
 use crate::output::print_line;
 use crate::prompt::confirm;
 use crate::query::{Filters, check_filter};
-use crate::times::to_seconds_text;
 use serde_json::{Value, json};
+use swarm_engine_api::kept::describe_kept;
 use swarm_template::human::decimal_bytes;
-use swarm_types::{ApiVersion, Timestamp};
+use swarm_types::ApiVersion;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct PruneFlags {
@@ -125,10 +125,8 @@ pub(crate) async fn prune_objects(
         print_line(&format!("Deleted {title}:\n{}\n", deleted.join("\n")))?;
     }
 
-    let kept: Vec<String> =
-        report["Kept"].as_array().into_iter().flatten().map(format_kept).collect();
-    if !kept.is_empty() {
-        print_line(&format!("Kept {title}:\n{}\n", kept.join("\n")))?;
+    if let Some(kept) = describe_kept(&report, title) {
+        print_line(&format!("{kept}\n"))?;
     }
 
     Ok(report["SpaceReclaimed"].as_f64().unwrap_or_default())
@@ -141,32 +139,6 @@ fn format_deleted(entry: &Value) -> Option<String> {
     entry.as_str().map(str::to_owned).or_else(|| image("Untagged")).or_else(|| image("Deleted"))
 }
 
-/// Only the cluster socket names the node.
-fn format_kept(entry: &Value) -> String {
-    let name = entry["Name"].as_str().unwrap_or_default();
-    let reason = entry["Reason"].as_str().unwrap_or_default();
-    let node = entry["Node"].as_str().map(|node| format!(" on {node}")).unwrap_or_default();
-
-    match entry["Until"].as_str().and_then(|text| Timestamp::parse(text).ok()) {
-        Some(until) => format!("{name}{node}, until {}: {reason}", to_seconds_text(until)),
-        None => format!("{name}{node}: {reason}"),
-    }
-}
-
 pub(crate) fn print_reclaimed(bytes: f64) -> CliResult {
     print_line(&format!("Total reclaimed space: {}", decimal_bytes(bytes)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_kept_object_has_its_reason_and_its_end() {
-        let volume = json!({"Name": "data", "Reason": "why", "Until": "2026-01-02T03:04:05.6Z"});
-        let image = json!({"Name": "shop:1", "Reason": "why", "Until": null, "Node": "h2"});
-
-        assert_eq!(format_kept(&volume), "data, until 2026-01-02T03:04:05Z: why");
-        assert_eq!(format_kept(&image), "shop:1 on h2: why");
-    }
 }

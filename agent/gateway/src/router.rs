@@ -4,7 +4,10 @@ use super::{
     backends::{engine::PassThrough as _, manager::ManagerClient, nodes::NodeClient},
     cluster::{ClusterSocket, CreationTimes, LastSurvey, NodeApi, Nodes},
     containers::ContainerApi,
-    host::{HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image, prune_images},
+    host::{
+        HostApi, ImagePinning, VolumeGuard, accept_volume_stream, build_image, is_from_docker_cli,
+        prune_images, show_kept,
+    },
     http::{
         body,
         connection::serve_connection,
@@ -265,6 +268,18 @@ impl Gateway {
     }
 
     async fn run(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        call: Call<'_>,
+    ) -> Result<Response<Body>, ApiError> {
+        let may_keep_objects = matches!(call.route.path, "/volumes/prune" | "/images/prune");
+        let shows_kept = may_keep_objects && is_from_docker_cli(&request);
+
+        let response = self.call_handler(request, call).await?;
+        if shows_kept { show_kept(response).await } else { Ok(response) }
+    }
+
+    async fn call_handler(
         self: &Arc<Self>,
         request: Request<Incoming>,
         call: Call<'_>,

@@ -40,8 +40,8 @@ pub(crate) struct SpecFlags {
     /// "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) share_pulled_images: Option<bool>,
-    /// Keep the tasks of all services on the nodes that have their local volumes ("on", "off")
-    /// (default "off")
+    /// Keep the tasks of all services on the nodes of their local volumes, even if those are
+    /// empty or several replicas share their name ("on", "off") (default "off")
     #[arg(long, value_name = "string", value_parser = on_or_off)]
     pub(crate) sticky_volumes: Option<bool>,
     /// Number of additional Raft snapshots to retain

@@ -21,6 +21,7 @@
 mod engine_json;
 mod filters;
 mod go_json;
+pub mod kept;
 mod key_case;
 mod percent;
 pub mod pinning;

@@ -15,6 +15,7 @@ mod volumes;
 pub(super) use build::build_image;
 pub(super) use image_pinning::ImagePinning;
 pub(super) use image_prune::prune_images;
+pub(super) use kept::{is_from_docker_cli, show_kept};
 pub use volumes::guard::VolumeGuard;
 pub(super) use volumes::stream::accept_volume_stream;
 
