@@ -61,7 +61,7 @@ pub(super) fn the_volume_of_an_image_stays_with_its_slot(cluster: &Cluster) -> R
 
 /// The check fails until the task has its row, as that of a database during its first start.
 fn keep_without_a_label(cluster: &Cluster) -> Result<()> {
-    let stack = TestStack::new(cluster, "plain")?;
+    let stack = TestStack::new(cluster, "bare")?;
     let mut service = constrain(idle_service(), "node.role==worker");
     service["image"] = json!(IMAGE);
     service["volumes"] = json!([]);
@@ -75,24 +75,24 @@ fn keep_without_a_label(cluster: &Cluster) -> Result<()> {
         |service: &Value| stack.deploy(&json!({"services": {"db": service}}).to_string(), "")?.ok();
 
     deploy(&service)?;
-    let first = wait_for_container(cluster, "plain_db")?;
-    let tasks = stack.swarm("service ps --quiet plain_db")?.ok()?;
+    let first = wait_for_container(cluster, "bare_db")?;
+    let tasks = stack.swarm("service ps --quiet bare_db")?.ok()?;
     ensure!(tasks.lines().count() == 1, "the check has ended the first start: {tasks}");
     first.exec(cluster, &["sh", "-c", "echo first >/data/table"])?;
 
     // The removal of the container takes the volumes that the engine has named.
     cluster.host(first.host).docker(&["rm", "--force", "--volumes", first.id()?.as_ref()])?.ok()?;
-    let restarted = wait_for_replacement(cluster, "plain_db", &first)?;
+    let restarted = wait_for_replacement(cluster, "bare_db", &first)?;
     expect_rows(cluster, &restarted, first.host, "first")?;
 
     service["environment"] = json!({"EDITED": "yes"});
     deploy(&service)?;
-    let updated = wait_for_replacement(cluster, "plain_db", &restarted)?;
+    let updated = wait_for_replacement(cluster, "bare_db", &restarted)?;
     expect_rows(cluster, &updated, first.host, "first")?;
 
-    stack.swarm("service scale --detach plain_db=0")?.ok()?;
+    stack.swarm("service scale --detach bare_db=0")?.ok()?;
     cluster.until("the report of the left volume", TIMEOUT, || {
-        let filter = "label=swarm.volume.kept-for=plain_db.1:/data";
+        let filter = "label=swarm.volume.kept-for=bare_db.1:/data";
         let listed = stack.swarm(&format!("volume ls --filter {filter}"))?.ok()?;
         ensure!(listed.contains("left behind"), "{listed}");
         Ok(())

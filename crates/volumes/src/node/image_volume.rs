@@ -61,12 +61,12 @@ impl ImageVolumeRecord {
     /// Returns `None` also for a volume that the cluster has recorded since, for example because a
     /// spec mounts it by its name.
     pub fn read(mountpoint: &Path) -> Result<Option<Self>> {
-        let Some(record) = read_beside(&SLOT_RECORD, mountpoint, FILE_NAME)? else {
-            return Ok(None);
-        };
-
-        let marker = VolumeDirectory::read(mountpoint)?.and_then(|directory| directory.marker);
-        Ok(if marker.is_some() { None } else { Some(record) })
+        match VolumeDirectory::read(mountpoint)? {
+            Some(directory) if directory.marker.is_none() => {
+                Ok(read_beside(&SLOT_RECORD, mountpoint, FILE_NAME)?)
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Stores what `edit` makes of the present record. `None` changes nothing. Returns the record
@@ -137,6 +137,8 @@ pub struct Seed {
     pub contents: u128,
     /// Covers the paths, the sizes and the modification times of the files.
     pub stamps: u128,
+    /// Covers the paths, the owners and the modes of all entries.
+    pub layout: u128,
 }
 
 impl Seed {
@@ -145,6 +147,7 @@ impl Seed {
         let mut seed = Self::default();
         walk(&open_data(mountpoint)?, &mut |path, inode| {
             seed.entries += 1;
+            seed.layout = seed.layout.wrapping_add(digest_layout(path, inode));
             if !inode.metadata.is_dir() {
                 seed.contents = seed.contents.wrapping_add(digest_contents(path, inode)?);
                 seed.stamps = seed.stamps.wrapping_add(digest_stamp(path, inode));
@@ -183,6 +186,16 @@ fn digest_stamp(path: &[u8], inode: &Inode) -> u128 {
         .chain_update(metadata.len().to_be_bytes())
         .chain_update(metadata.mtime().to_be_bytes())
         .chain_update(metadata.mtime_nsec().to_be_bytes())
+        .chain_update(path);
+    finish(hasher)
+}
+
+fn digest_layout(path: &[u8], inode: &Inode) -> u128 {
+    let metadata = &inode.metadata;
+    let hasher = Sha256::new()
+        .chain_update(metadata.uid().to_be_bytes())
+        .chain_update(metadata.gid().to_be_bytes())
+        .chain_update(metadata.mode().to_be_bytes())
         .chain_update(path);
     finish(hasher)
 }

@@ -12,9 +12,8 @@ use crate::volumes::{
 };
 use swarm_state::{Service, Task, VolumeCopy};
 use swarm_types::{
-    ServiceSpec, SpecId, UpdateOrder,
-    autoscale::AutoscalePolicy,
-    claims::{DataClaim, concurrent_slots, is_host_path},
+    ServiceSpec, SpecId,
+    claims::{DataClaim, is_host_path},
     volumes::{VolumeWriters, writers_label},
 };
 
@@ -37,35 +36,6 @@ pub(crate) enum DataPlacement {
     WithFiles,
     /// The slot waits even for an empty copy. A label, the cluster's setting or a move says so.
     Sticky,
-}
-
-/// Why several tasks of one service may run at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Concurrency {
-    #[error("more than one replica")]
-    Replicas,
-    #[error("autoscaling")]
-    Autoscaling,
-    #[error("the order start-first")]
-    StartFirst,
-}
-
-impl Concurrency {
-    pub fn list(spec: &ServiceSpec) -> Vec<Self> {
-        let mut causes = Vec::new();
-        if concurrent_slots(spec) > 1 {
-            causes.push(Self::Replicas);
-        }
-        if AutoscalePolicy::of(spec).is_some_and(|policy| policy.max > 1) {
-            causes.push(Self::Autoscaling);
-        }
-
-        let mut configs = spec.update_config.iter().chain(&spec.rollback_config);
-        if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
-            causes.push(Self::StartFirst);
-        }
-        causes
-    }
 }
 
 impl<'a> VolumeRecords<'a> {
@@ -123,13 +93,8 @@ impl<'a> VolumeRecords<'a> {
 
         let writers = match writers_label(&owner.labels) {
             Some(writers) => writers,
-            None => {
-                // The replicas do not meet on a name that is per slot.
-                let mut causes = Concurrency::list(owner).into_iter();
-                let overlaps =
-                    causes.any(|cause| cause == Concurrency::StartFirst || !claim.is_per_slot());
-                if overlaps { VolumeWriters::Many } else { VolumeWriters::One }
-            }
+            None if placement == DataPlacement::AnyCopy => VolumeWriters::Many,
+            None => VolumeWriters::One,
         };
 
         MountPlan { name, claim, placement, writers }

@@ -29,9 +29,8 @@ use swarm_tasks::{
     executor::{ProtectedVolumes, VolumeClaims},
     volumes::{Retention, VolumeRetention},
 };
-use swarm_types::anonymous_volumes::KEPT_VOLUME_LABEL;
-use swarm_types::{ApiVersion, Timestamp};
-use swarm_volumes::{LABEL_DESTINATION, VolumeDirectory, measure_volume};
+use swarm_types::{ApiVersion, Timestamp, anonymous_volumes::KEPT_VOLUME_LABEL};
+use swarm_volumes::{ImageVolumeRecord, LABEL_DESTINATION, VolumeDirectory, measure_volume};
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,
@@ -198,7 +197,7 @@ impl VolumeGuard {
         if self.protects(volume) {
             return Some(("the swarm needs it", None));
         }
-        if volume["Labels"][KEPT_VOLUME_LABEL] == "true" {
+        if is_kept_for_slot(volume).await {
             return Some(("a task has left files in it, and the agent removes it later", None));
         }
 
@@ -227,6 +226,20 @@ impl VolumeGuard {
             None => true,
         }
     }
+}
+
+/// A volume that the engine has named has only its record, and one that is just being created only
+/// its label. A volume that a spec has mounted by its name since has a marker, and is ordinary data.
+async fn is_kept_for_slot(volume: &Value) -> bool {
+    let has_label = volume["Labels"][KEPT_VOLUME_LABEL] == "true";
+    let mountpoint = PathBuf::from(volume["Mountpoint"].as_str().unwrap_or_default());
+
+    run_blocking(move || match VolumeDirectory::read(&mountpoint) {
+        Ok(Some(directory)) if directory.marker.is_some() => false,
+        Ok(Some(_)) => has_label || !matches!(ImageVolumeRecord::read(&mountpoint), Ok(None)),
+        Ok(None) | Err(_) => has_label,
+    })
+    .await
 }
 
 /// A volume that the agent cannot read may have files.

@@ -9,9 +9,10 @@ use super::{
     image_volumes::{ImageMounts, mount_image_volumes},
 };
 use crate::executor::{ContainerConfig, ExecutorError};
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 use swarm_engine::models::ImageConfig;
 use swarm_host::task_labels::{LABEL_FIRST_START, LABEL_SCRATCH_VOLUMES};
+use swarm_types::anonymous_volumes::FIRST_START_TIMEOUT;
 
 pub(super) struct MountedConfig<'a> {
     pub(super) config: Cow<'a, ContainerConfig>,
@@ -51,16 +52,31 @@ impl DockerExecutor {
             labels.push((LABEL_SCRATCH_VOLUMES.to_owned(), String::new()));
         }
         if may_have_check(config, image.as_ref())
-            && (kept.has_new_volume || has_new_mount(&self.local_data, &completed).await)
+            && let Some(timeout) = self.find_first_start(&completed, &kept).await
         {
-            let seconds = config.first_start_timeout.as_secs();
-            labels.push((LABEL_FIRST_START.to_owned(), seconds.to_string()));
+            labels.push((LABEL_FIRST_START.to_owned(), timeout.as_secs().to_string()));
         }
 
         if !kept.mounts.is_empty() {
             completed.to_mut().spec.mounts.extend(kept.mounts);
         }
         Ok(MountedConfig { config: completed, labels, image })
+    }
+
+    /// Returns the timeout of a container that starts on new data.
+    async fn find_first_start(
+        &self,
+        config: &ContainerConfig,
+        kept: &ImageMounts,
+    ) -> Option<Duration> {
+        let timeout = config.first_start_timeout;
+        if kept.has_new_volume {
+            return Some(timeout.max(FIRST_START_TIMEOUT));
+        }
+
+        // With zero, the managers say that a task already runs on the mounts of the spec.
+        let is_new = !timeout.is_zero() && has_new_mount(&self.local_data, config).await;
+        is_new.then_some(timeout)
     }
 
     async fn observe_image(

@@ -129,9 +129,10 @@ pub(super) fn should_report(claim: &ClaimedCopy, condition: CopyCondition) -> bo
 
     match claim.role {
         CopyRole::Current => true,
-        // No service needs the copy. A later one must not expect it, or take its files for none.
+        // No service needs the copy. A later one must know whether it exists, and has files.
         CopyRole::Released => {
-            condition == CopyCondition::Lost || claim.condition == CopyCondition::Empty
+            matches!(condition, CopyCondition::Lost | CopyCondition::Empty)
+                || claim.condition == CopyCondition::Empty
         }
         CopyRole::Expected | CopyRole::Outdated => false,
     }
@@ -166,6 +167,7 @@ mod tests {
             (Current, Lost, volume(Some(0), false), Present, None, true),
             (Current, Lost, CopyObservation::Path { is_empty: false }, Present, None, true),
             (Released, Unchecked, volume(Some(0), false), Present, None, false),
+            (Released, Unchecked, volume(Some(0), true), Empty, None, true),
             (Released, Empty, volume(Some(0), false), Present, None, true),
             (Released, Unchecked, CopyObservation::Missing, Lost, None, true),
             (Outdated, Present, volume(Some(10), false), Superseded(at(11)), Some(11), false),

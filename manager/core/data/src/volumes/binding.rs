@@ -32,7 +32,7 @@ use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     Availability, NodeId, NodeState, ServiceSpec,
     causes::Filter,
-    claims::{CopyCondition, is_bind_path},
+    claims::{CopyCondition, is_bind_path, is_host_path},
     members::MemberSettings,
     volumes::{MovePhase, STICKY_LABEL, VolumeWriters, sticky_label, writers_label},
 };
@@ -317,17 +317,17 @@ impl VolumeRecords<'_> {
         };
 
         // The label does not free the data of a move, or that of a service with the label `true`.
-        let forget = if self.has_sticky_user(name, node) {
-            forget
+        let label = if self.has_sticky_user(name, node) {
+            String::new()
         } else {
-            format!("{forget} (a service with the label {STICKY_LABEL}=false would not wait)")
+            format!("; with the label {STICKY_LABEL}=false the task starts without the data")
         };
 
         let Some(node) = self.state.node(node) else {
             return format!(
                 "volume {name} is on node {host}, which was removed: \
                  run `swarm volume adopt {from} NODE` if the host has joined again, \
-                 {restore}or {forget}"
+                 {restore}or {forget}{label}"
             );
         };
 
@@ -343,14 +343,14 @@ impl VolumeRecords<'_> {
         };
         let failure = filter.map_or("its primary is on another node", Filter::describe);
         let detail = match (node.api.status.state, node.api.spec.availability) {
-            (NodeState::Down, _) => format!("is down: start it, {restore}or {forget}"),
+            (NodeState::Down, _) => format!("is down: start it, {restore}or {forget}{label}"),
             (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
             (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
             _ if !is_ready(node) => "is not ready".to_owned(),
             _ if filter == Some(Filter::DiskFull) => {
                 format!("has a full disk: free some space, or {moving}")
             }
-            _ => format!("cannot run the task ({failure}): change the service, or {moving}"),
+            _ => format!("cannot run the task ({failure}): change the service, or {moving}{label}"),
         };
         format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)
     }
@@ -732,6 +732,9 @@ impl SlotRequest<'_, '_> {
     ) -> Result<CopyChoice, VolumeObstacle> {
         let allowed = Vec::from_iter(free.iter().copied().filter(|(node, _)| self.fits(*node)));
 
+        let is_renamed = !is_host_path(&volume.name)
+            && free.iter().any(|(_, copy)| is_inherited(self.records.state, copy, self.task.slot));
+
         match (free, allowed.as_slice()) {
             ([], _) if volume.copies.len() >= COPIES_MAX => {
                 Err(VolumeObstacle::TooManyCopies { volume: volume.name.clone() })
@@ -739,7 +742,7 @@ impl SlotRequest<'_, '_> {
             // The service is new, or scales up.
             ([], _) => Ok(CopyChoice::New),
             // The constraints exclude each copy, but each host has its own `/var/log`.
-            (_, []) if is_bind_path(&volume.name) => Ok(CopyChoice::New),
+            (_, []) if is_bind_path(&volume.name) && !is_renamed => Ok(CopyChoice::New),
             // The constraints exclude each copy: the task waits instead of starting empty.
             ([(excluded, _), ..], []) => Ok(CopyChoice::Existing(*excluded)),
             // Three replicas find two copies, so no choice leaves data unused.

@@ -19,6 +19,7 @@ use swarm_state::{Change, CopyState, Departure, Service, State, Task, Volume, Vo
 use swarm_types::{
     NodeId, Timestamp,
     claims::{ClaimedCopy, CopyCondition, CopyReport, CopyRole, is_bind_path},
+    volumes::VolumeWriters,
 };
 
 /// Bounds a time that a node reports, because the numbers of later moves exceed it.
@@ -111,6 +112,7 @@ fn has_exclusive_claim(records: &VolumeRecords<'_>, name: &str, copy: &VolumeCop
         let is_exclusive = |plan: MountPlan<'_>| {
             plan.name == name
                 && plan.placement != DataPlacement::AnyCopy
+                && plan.writers == VolumeWriters::One
                 && plan.claim.is_exclusive(&service.current.spec)
         };
 

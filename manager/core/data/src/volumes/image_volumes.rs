@@ -65,7 +65,17 @@ fn may_start_first(state: &State, primary: &Task) -> bool {
     // A drain that is cancelled may place the successor beside the task that it was to move.
     let is_moving = primary.moving_until(primary.created_at).is_some();
     let service = primary.service_id.and_then(|id| state.service(id));
-    is_moving || service.is_some_and(|service| starts_first(service))
+    let overlaps = is_moving || service.is_some_and(|service| starts_first(service));
+    overlaps && list_predecessors(state, primary).next().is_some()
+}
+
+/// Returns the other live tasks of the slot on the task's node.
+fn list_predecessors<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Task> {
+    let on_node = task.node_id.into_iter().flat_map(|node| state.tasks_of_node(node));
+    on_node.map(|other| &**other).filter(|other| {
+        let is_of_slot = other.service_id == task.service_id && other.slot == task.slot;
+        is_of_slot && other.id != task.id && is_live(other)
+    })
 }
 
 /// Warns if an update gives the new tasks other volumes than the old ones have from their image.
@@ -108,11 +118,22 @@ fn mounts(template: &TaskSpec) -> &[Mount] {
     template.container_spec.as_ref().map_or(&[], |container| &container.mounts)
 }
 
-/// Returns the timeout of the task's deployment, if that exceeds [`FIRST_START_TIMEOUT`].
+/// Returns the timeout of the task's deployment, if that exceeds [`FIRST_START_TIMEOUT`]. Returns
+/// zero if the task's predecessor runs on the same mounts, which are then not new even if empty.
 #[must_use]
 pub fn first_start_timeout(state: &State, task: &Task) -> Option<Duration> {
     if task.status.state >= TaskState::Starting {
         return None;
+    }
+
+    let own_mounts = mounts(&state.spec(task.spec)?.template);
+    let has_own_mounts = |other: &Task| {
+        state.spec(other.spec).is_some_and(|spec| mounts(&spec.template) == own_mounts)
+    };
+    if !own_mounts.is_empty()
+        && list_predecessors(state, task).any(|other| other.is_running() && has_own_mounts(other))
+    {
+        return Some(Duration::ZERO);
     }
 
     let service = state.service(task.service_id?)?;

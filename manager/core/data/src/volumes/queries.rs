@@ -59,7 +59,9 @@ pub fn volume_uses<'a>(
             for (node, copy) in own {
                 let of_slot =
                     SlotCopy { service: owner.id, slot: number, name: &plan.name, node, copy };
-                let has_files = of_slot.judge_contents(state) == CopyContents::Files;
+                // The judgement reads all tasks of the node.
+                let matters = may_wait || on_node.is_some();
+                let has_files = matters && of_slot.judge_contents(state) == CopyContents::Files;
                 // A drain leaves nothing behind in an empty copy.
                 if on_node.is_some() && !is_sticky && !has_files {
                     continue;

@@ -4,18 +4,19 @@
 //! directory, and two would start empty on other nodes. A label must first say which is meant.
 
 use super::{
-    mounts::{spec_claims, written},
+    mounts::{accepts_loss, spec_claims, written},
     records::{VolumeRecords, is_of_stack},
 };
-use crate::mount_plan::Concurrency;
 use std::collections::BTreeSet;
 use swarm_state::{CopyState, Service, State, Volume, VolumeCopy};
 use swarm_types::{
-    ServiceSpec,
+    ServiceSpec, UpdateOrder,
     access::stack_of,
+    autoscale::AutoscalePolicy,
     claims::{DISPOSABLE_LABEL, DataClaim, concurrent_slots, is_host_path},
     members::MemberSettings,
-    volumes::{STICKY_LABEL, WRITERS_LABEL, sticky_label, writers_label},
+    sidecar::is_sidecar,
+    volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -43,6 +44,35 @@ pub enum SecondWriterError {
     OtherService { service: String, volume: String, host: String },
 }
 
+/// Why several tasks of one service may run at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Concurrency {
+    #[error("more than one replica")]
+    Replicas,
+    #[error("autoscaling")]
+    Autoscaling,
+    #[error("the order start-first")]
+    StartFirst,
+}
+
+impl Concurrency {
+    fn list(spec: &ServiceSpec) -> Vec<Self> {
+        let mut causes = Vec::new();
+        if concurrent_slots(spec) > 1 {
+            causes.push(Self::Replicas);
+        }
+        if AutoscalePolicy::of(spec).is_some_and(|policy| policy.max > 1) {
+            causes.push(Self::Autoscaling);
+        }
+
+        let mut configs = spec.update_config.iter().chain(&spec.rollback_config);
+        if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
+            causes.push(Self::StartFirst);
+        }
+        causes
+    }
+}
+
 /// Checks the creation of `spec`, or the update of the `stored` service to it.
 pub fn check_sole_writers(
     state: &State,
@@ -51,7 +81,7 @@ pub fn check_sole_writers(
 ) -> Result<(), SecondWriterError> {
     // A job only visits data.
     let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
-    if spec.mode.is_job() || has_consent(state, spec) || has_consent(state, owner) {
+    if spec.mode.is_job() || allows_any_writer(spec) || allows_any_writer(owner) {
         return Ok(());
     }
 
@@ -62,7 +92,7 @@ pub fn check_sole_writers(
 
     let check = WriterCheck { records: VolumeRecords::new(state), stored, spec, owner };
     for (mounting, id) in sidecars.chain([own]) {
-        if has_consent(state, mounting) {
+        if allows_any_writer(mounting) {
             continue;
         }
         for (name, claim) in spec_claims(mounting, id, 1) {
@@ -75,14 +105,8 @@ pub fn check_sole_writers(
     Ok(())
 }
 
-/// Whether a label or the cluster's setting says what becomes of further tasks.
-fn has_consent(state: &State, spec: &ServiceSpec) -> bool {
-    let of_cluster = state.cluster().and_then(|cluster| cluster.api.spec.sticky_volumes);
-
-    of_cluster == Some(true)
-        || sticky_label(&spec.labels).is_some()
-        || writers_label(&spec.labels).is_some()
-        || MemberSettings::from_labels(&spec.labels).has_members()
+fn allows_any_writer(spec: &ServiceSpec) -> bool {
+    writers_label(&spec.labels) == Some(VolumeWriters::Many) || accepts_loss(spec)
 }
 
 struct WriterCheck<'a> {
@@ -101,20 +125,28 @@ impl WriterCheck<'_> {
         let service = self.spec.name.clone();
         let host = copy.hostname.clone();
         let others = self.list_other_writers(name, copy);
-        if !others.is_empty() && !self.has_written(name, copy) {
+        if !others.is_empty() && !self.is_writer(name) {
             // The file of a stack lists both services. `stack_files` guards a rename.
             let stack = stack_of(&self.spec.labels);
             let is_in_one_file =
                 stack.is_some() && others.iter().any(|other| stack_of(&other.labels) == stack);
-            let has_many = others.iter().any(|other| has_consent(self.records.state, other));
-            if is_in_one_file || has_many {
+            let is_allowed =
+                self.is_sticky_by_choice() || others.iter().all(|other| allows_any_writer(other));
+            if is_in_one_file || is_allowed {
                 return Ok(());
             }
             return Err(SecondWriterError::OtherService { service, volume: name.to_owned(), host });
         }
 
+        // These labels say what becomes of further replicas.
+        let labels = &self.owner.labels;
+        let has_members = MemberSettings::from_labels(labels).has_members();
+        if self.is_sticky_by_choice() || has_members || writers_label(labels).is_some() {
+            return Ok(());
+        }
+
         let volume = name.to_owned();
-        match self.find_new_concurrency(claim) {
+        match self.find_new_concurrency(name, claim) {
             None => Ok(()),
             Some(Concurrency::StartFirst) => {
                 Err(SecondWriterError::StartFirst { service, volume, host })
@@ -126,10 +158,33 @@ impl WriterCheck<'_> {
         }
     }
 
-    /// Returns `None` if the data is empty, or if any service has had several replicas on it.
+    /// A move makes data sticky too, and says nothing about further writers.
+    fn is_sticky_by_choice(&self) -> bool {
+        let state = self.records.state;
+        let of_cluster = state.cluster().and_then(|cluster| cluster.api.spec.sticky_volumes);
+        let mut group = state
+            .sidecars_of(self.owner)
+            .map(|sidecar| &*sidecar.current.spec)
+            .chain([self.spec, self.owner]);
+
+        of_cluster == Some(true) || group.any(|spec| sticky_label(&spec.labels) == Some(true))
+    }
+
+    /// Returns `None` if the data is empty, or if several replicas have written it.
     fn find_copy_of_one_replica<'v>(&self, volume: &'v Volume) -> Option<&'v VolumeCopy> {
-        let listed = volume.homes().flat_map(|(_, copy)| &copy.slots);
-        let slots = BTreeSet::from_iter(listed.flat_map(|(_, slots)| slots));
+        let listed = Vec::from_iter(volume.homes().flat_map(|(_, copy)| &copy.slots));
+        let is_listed = listed.iter().any(|(service, _)| **service == self.owner.name);
+
+        // A removed service may have been a reader. It counts only for one that takes its place.
+        let writers = self.records.users.of(&volume.name);
+        let has_written = |service: &str| match self.records.state.service_named(service) {
+            _ if service == self.owner.name => true,
+            Some(_) => writers.iter().any(|user| user.is_writer && user.spec.name == service),
+            None => !is_listed,
+        };
+
+        let of_writers = listed.iter().filter(|(service, _)| has_written(service));
+        let slots = BTreeSet::from_iter(of_writers.flat_map(|(_, slots)| *slots));
         if slots.len() != 1 {
             return None;
         }
@@ -152,23 +207,38 @@ impl WriterCheck<'_> {
         writers.map(|user| user.spec).collect()
     }
 
-    /// Whether the service is a writer already, and does not just scale up from 0 as a new one.
-    fn has_written(&self, name: &str, copy: &VolumeCopy) -> bool {
-        let Some(stored) = self.stored else { return false };
-        let old = &stored.current.spec;
-
-        let has_run = concurrent_slots(old) > 0 || copy.slots.contains_key(&self.owner.name);
-        has_run && written(spec_claims(old, Some(stored.id), 1)).contains(name)
+    /// A service that scales up from 0 is a new writer.
+    fn is_writer(&self, name: &str) -> bool {
+        let runs = self.stored.is_some_and(|stored| concurrent_slots(&stored.current.spec) > 0);
+        runs && self.had_mount(name)
     }
 
-    fn find_new_concurrency(&self, claim: DataClaim<'_>) -> Option<Concurrency> {
+    /// Whether the stored service or one of its sidecars has a writable mount of the data.
+    fn had_mount(&self, name: &str) -> bool {
+        let Some(stored) = self.stored else { return false };
+        let sidecars = self.records.state.sidecars_of(&stored.current.spec);
+
+        let mut group = sidecars.map(|sidecar| &**sidecar).chain([stored]);
+        group.any(|service| {
+            written(spec_claims(&service.current.spec, Some(service.id), 1)).contains(name)
+        })
+    }
+
+    fn find_new_concurrency(&self, name: &str, claim: DataClaim<'_>) -> Option<Concurrency> {
+        // A sidecar has no count of its own.
+        if is_sidecar(&self.spec.labels) {
+            return None;
+        }
+
+        let had_mount = self.had_mount(name);
+        if self.spec.mode.is_global() {
+            return if had_mount { None } else { Some(Concurrency::Replicas) };
+        }
+
         let old = match self.stored {
-            // A global service has its own copy on each node, and a sidecar has no count.
-            _ if self.spec.mode.is_global() => return None,
-            Some(stored) => Concurrency::list(&stored.current.spec),
-            // The service returns after `stack rm`, and may have had this order and its autoscaling.
-            None if concurrent_slots(self.spec) <= 1 => return None,
-            None => Vec::new(),
+            Some(stored) if had_mount => Concurrency::list(&stored.current.spec),
+            // The service returns after `stack rm`, or adds the mount. It keeps its order.
+            _ => vec![Concurrency::StartFirst],
         };
         let had_replicas =
             old.contains(&Concurrency::Replicas) || old.contains(&Concurrency::Autoscaling);

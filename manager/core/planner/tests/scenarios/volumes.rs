@@ -71,13 +71,15 @@ fn searched(mut world: World, nodes: &[&str]) -> World {
     world
 }
 
-/// Lets `db` change its node as one of several replicas would, and leave its data behind.
-fn as_replica_of_several(world: &mut World, change: impl FnOnce(&mut World)) {
-    world.scale("db", 2);
+/// Lets `db.1` leave n1 while its data counts as empty. That node reports files afterwards.
+fn leave_files_behind(world: &mut World, change: impl FnOnce(&mut World)) {
+    let name = world.state.volumes().iter().next().expect("the data has a record").name.clone();
+    defaults::observe(world, &name, swarm_types::claims::CopyCondition::Empty, true);
+
     change(world);
     world.settle_for(1);
-    world.scale("db", 1);
-    world.settle_for(1);
+
+    defaults::observe(world, &name, swarm_types::claims::CopyCondition::Present, false);
 }
 
 /// Runs `db.1` on n1.
@@ -307,11 +309,10 @@ fn only_lasting_local_volumes_have_records() {
                 Some(VolumeOptions { driver_config, ..VolumeOptions::default() });
         })
     };
-    let world = World::with_nodes(2).global_with("agent", sticky("cache")).service_with(
-        "scratch",
-        2,
-        sticky("a{{.Task.ID}} b{{.Node.ID}}"),
-    );
+    let world = World::with_nodes(2)
+        .with_plugin("other")
+        .global_with("agent", sticky("cache"))
+        .service_with("scratch", 2, sticky("a{{.Task.ID}} b{{.Node.ID}}"));
     let world = searched(
         world.service_with("nfs", 1, driver("local", "nfs")).service_with(
             "plugin",

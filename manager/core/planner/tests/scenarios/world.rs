@@ -83,6 +83,15 @@ impl World {
         id
     }
 
+    /// Installs a volume plugin on all nodes.
+    pub(crate) fn with_plugin(mut self, name: &str) -> Self {
+        let plugin = swarm_types::PluginDescription { kind: "Volume".into(), name: name.into() };
+        for host in Vec::from_iter(self.names.values().cloned()) {
+            self.edit_node(&host, |node| node.api.description.engine.plugins.push(plugin.clone()));
+        }
+        self
+    }
+
     /// Adds a replicated service.
     pub(crate) fn service(self, name: &str, replicas: u64) -> Self {
         self.service_with(name, replicas, |_| {})

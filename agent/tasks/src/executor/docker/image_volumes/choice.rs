@@ -34,8 +34,12 @@ pub(super) fn choose_volume<'a>(
     image: &str,
     seed: &Seed,
 ) -> Option<&'a KeptVolume> {
-    let has_same_seed =
-        |volume: &&KeptVolume| volume.record.seed.is_some_and(|own| own.contents == seed.contents);
+    // An image that only mends an owner or a mode renews a volume in which nothing is written.
+    let has_same_seed = |volume: &&KeptVolume| {
+        volume.record.seed.is_some_and(|own| {
+            own.contents == seed.contents && (volume.is_written || own.layout == seed.layout)
+        })
+    };
 
     let latest = find_latest(volumes)?;
     if has_same_seed(&latest) {

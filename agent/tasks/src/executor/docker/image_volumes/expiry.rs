@@ -89,8 +89,9 @@ impl DockerExecutor {
             return Ok(());
         }
 
-        // A container that is being created may have chosen the volume.
-        let _no_creation = self.image_volume_lock.write().await;
+        // A container that is being created may have chosen the volume. A wait for the lock would
+        // hold up all further creations, so the next round tries again.
+        let Ok(_no_creation) = self.image_volume_lock.try_write() else { return Ok(()) };
         if !run_blocking(move || is_expired(&mountpoint, now)).await.map_err(file_failure)? {
             return Ok(());
         }

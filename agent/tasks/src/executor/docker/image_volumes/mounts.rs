@@ -14,7 +14,7 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
 };
-use swarm_engine::{ContainerListing, Engine, models};
+use swarm_engine::{Engine, models};
 use swarm_host::blocking::run_blocking;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
@@ -70,7 +70,9 @@ pub(in crate::executor::docker) async fn mount_image_volumes(
             continue;
         };
 
-        result.has_new_volume |= !volume.is_written;
+        // A volume that a running task leaves unwritten is not new.
+        let is_in_use = !volume.record.ran_at.is_zero() && volume.record.left_at.is_none();
+        result.has_new_volume |= !volume.is_written && !is_in_use;
         result.mounts.push(Mount {
             kind: MountType::Volume,
             source: volume.name,
@@ -111,7 +113,7 @@ impl VolumeRequest<'_> {
         }
 
         // With start-first, the predecessor keeps writing while this task starts.
-        if self.rules.starts_first && self.has_running_user(&volumes).await? {
+        if self.rules.starts_first {
             volumes.clear();
         }
 
@@ -148,16 +150,6 @@ impl VolumeRequest<'_> {
     fn new_volume_name(&self) -> String {
         let identity = format!("{}:{}", self.config.task_id, self.owner.target);
         hex::encode(digest(&SHA256, identity.as_bytes()))
-    }
-
-    async fn has_running_user(&self, volumes: &[KeptVolume]) -> Result<bool, ExecutorError> {
-        if volumes.is_empty() {
-            return Ok(false);
-        }
-
-        let filters = Vec::from_iter(volumes.iter().map(|volume| ("volume", &*volume.name)));
-        let users = self.engine.list_containers(ContainerListing::Running, &filters).await?;
-        Ok(!users.is_empty())
     }
 
     /// Reads the seed of each volume that the engine has created, from its image.

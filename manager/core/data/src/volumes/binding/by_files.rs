@@ -14,8 +14,9 @@ use crate::{
         records::VolumeRecords,
     },
 };
+use swarm_specs::predicates::starts_first;
 use swarm_state::{CopyState, Service, Task, Volume, VolumeCopy};
-use swarm_types::{NodeId, volumes::VolumeWriters};
+use swarm_types::{NodeId, claims::is_bind_path};
 
 impl SlotRequest<'_, '_> {
     /// `volumes` are the records whose placement is [`DataPlacement::WithFiles`].
@@ -26,18 +27,35 @@ impl SlotRequest<'_, '_> {
         match self.locate(&filled) {
             Ok(SlotLocation::On(node, volume)) => self.bind_to_data(volumes, node, volume),
             Ok(SlotLocation::Nowhere) => self.bind_to_empty(volumes),
-            // A nightly job has run on three nodes. It does not start empty on any of them.
-            Err(VolumeObstacle::Ambiguous { .. }) => match self.find_home(&filled) {
-                Binding::Home { node, volume } => Binding::Node { node, volume },
-                _ => self.bind_to_empty(volumes),
-            },
+            Err(VolumeObstacle::Ambiguous { .. }) if self.accepts_any_of(&filled) => {
+                match self.find_home(&filled) {
+                    Binding::Home { node, volume } => Binding::Node { node, volume },
+                    _ => self.bind_to_empty(volumes),
+                }
+            }
             Err(obstacle) => Binding::Blocked(obstacle),
         }
+    }
+
+    /// Whether no copy is the current one. For example, a nightly job has run on three nodes, or six
+    /// replicas of another service use the name for their caches.
+    fn accepts_any_of(&self, volumes: &[&Volume]) -> bool {
+        let mut copies = volumes.iter().flat_map(|volume| volume.homes());
+        lasting_slot(self.task).is_none() || copies.any(|(_, copy)| self.is_of_other_service(copy))
     }
 
     fn drop_empty_copies(&self, volume: &Volume) -> Volume {
         let mut filled = volume.clone();
         filled.copies.retain(|node, copy| {
+            // `minio1` and `minio2` each bind `/mnt/data` on the host that their constraint names.
+            let is_of_other_host = is_bind_path(&volume.name)
+                && lasting_slot(self.task).is_some()
+                && self.is_of_other_service(copy)
+                && !self.fits(*node);
+            if is_of_other_host {
+                return false;
+            }
+
             copy.state == CopyState::Kept
                 || self.is_about_to_be_filled(*node, copy)
                 || judge_contents(self.records, self.owner, self.task, volume, *node)
@@ -49,12 +67,13 @@ impl SlotRequest<'_, '_> {
     /// `app` and `worker` are deployed together and share `uploads`. The second one follows the
     /// first, unless its constraints forbid that.
     fn is_about_to_be_filled(&self, node: NodeId, copy: &VolumeCopy) -> bool {
-        let own_name = &self.owner.current.spec.name;
-        let is_own = copy.slots.contains_key(own_name);
-        let has_service =
-            copy.slots.keys().any(|service| self.records.state.service_named(service).is_some());
+        copy.state == CopyState::Planned && self.is_of_other_service(copy) && self.fits(node)
+    }
 
-        copy.state == CopyState::Planned && !is_own && has_service && self.fits(node)
+    fn is_of_other_service(&self, copy: &VolumeCopy) -> bool {
+        let state = self.records.state;
+        let is_own = copy.slots.contains_key(&self.owner.current.spec.name);
+        !is_own && copy.slots.keys().any(|service| state.service_named(service).is_some())
     }
 
     /// Prefers the node of an empty copy, so that the services that share it stay together.
@@ -79,13 +98,14 @@ impl VolumeRecords<'_> {
         let owner = owner_of(self.state, task.service_id?)?;
         let slot = lasting_slot(task)?;
 
-        // With several writers, the successor starts before the previous task stops.
-        let is_awaited = |plan: &MountPlan<'_>| {
-            plan.placement == DataPlacement::WithFiles
-                && plan.claim.writes()
-                && plan.writers == VolumeWriters::One
-        };
+        // The previous task stops only after the start of this one.
+        if starts_first(owner) {
+            return None;
+        }
 
+        let is_awaited = |plan: &MountPlan<'_>| {
+            plan.placement == DataPlacement::WithFiles && plan.claim.writes()
+        };
         for plan in self.plan_mounts(owner, task.spec, slot).into_iter().filter(is_awaited) {
             let Some(volume) = self.get(&plan.name) else { continue };
 

@@ -93,7 +93,12 @@ impl UpdateSettings {
     /// Returns the time by which the task must run and be healthy. It counts from the start of this
     /// leadership at the earliest.
     pub(crate) fn progress_deadline(self, task: &Task, planning: &PlanningPass<'_>) -> Timestamp {
-        let of_start = task.created_at.max(planning.leader_since).after(self.progress_timeout);
+        // The agent gives the first start on new data a time of its own.
+        let container = task.status.container_status.as_ref();
+        let first_start = container.map_or(0, |container| container.first_start_seconds);
+        let timeout = self.progress_timeout.saturating_add(Duration::from_secs(first_start.into()));
+
+        let of_start = task.created_at.max(planning.leader_since).after(timeout);
         task.unhealthy_deadline(planning.leader_since).unwrap_or(of_start)
     }
 

@@ -54,6 +54,7 @@ pub fn list_missing_data(
         }
     }
 
+    listed.sort_by(|first, second| first.name.cmp(&second.name));
     listed
 }
 

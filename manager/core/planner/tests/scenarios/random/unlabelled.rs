@@ -225,11 +225,10 @@ impl UnlabelledRun {
 
         if workload == Workload::Primary {
             self.world.add_service(SIDECAR, replicated(1), |spec| {
-                join_stack(spec);
                 label(SIDECAR_LABEL, workload.service())(spec);
                 add_mount(spec, source);
             });
-            self.world.add_service(workload.service(), workload.mode(), join_stack);
+            self.world.add_service(workload.service(), workload.mode(), |_| {});
         } else {
             self.world.add_service(workload.service(), workload.mode(), |spec| {
                 join_stack(spec);

@@ -256,14 +256,7 @@ fn data_that_stays_behind_is_named_until_a_move_brings_it() {
         "db.1 starts on another node without the data in data, which stays on node n1";
     let mut world = crowded(both(mount("data"), constrain(&["node.hostname==n1"])));
     assert!(start(&mut world, "data", "n2").unwrap_err().contains("change them with --detach"));
-    as_replica_of_several(&mut world, |world| {
-        world.update("db", constrain(&["node.hostname==n2"]));
-        let forecast = preview_placement(&world.state, &[world.get("db").id]);
-        assert!(
-            forecast.data_warnings[0].1.starts_with(LEFT)
-                && forecast.data_warnings[0].1.contains("move --from n1 data n2")
-        );
-    });
+    leave_files_behind(&mut world, |world| world.update("db", constrain(&["node.hostname==n2"])));
     assert_eq!(location(&mut world, "db.1"), "n2");
     for is_cancelled in [true, false] {
         assert_eq!(problems(&world), [LEFT]);
@@ -282,11 +275,21 @@ fn data_that_stays_behind_is_named_until_a_move_brings_it() {
 }
 
 #[test]
+fn an_update_names_the_copy_that_one_of_several_replicas_leaves() {
+    let spec = both(mount("data"), constrain(&["node.hostname==n1"]));
+    let mut world = World::with_nodes(2).service_with("db", 2, spec).settled();
+
+    world.update("db", constrain(&["node.hostname==n2"]));
+
+    let forecast = preview_placement(&world.state, &[world.get("db").id]);
+    let (_, warning) = &forecast.data_warnings[0];
+    assert!(warning.contains("stays on node n1") && warning.contains("move --from n1 data n2"));
+}
+
+#[test]
 fn no_move_is_advised_for_data_that_stayed_on_a_removed_node() {
     let mut world = crowded(both(mount("data"), constrain(&["node.hostname==n1"])));
-    as_replica_of_several(&mut world, |world| {
-        world.update("db", constrain(&["node.hostname==n2"]))
-    });
+    leave_files_behind(&mut world, |world| world.update("db", constrain(&["node.hostname==n2"])));
     assert_eq!(location(&mut world, "db.1"), "n2");
 
     world.remove_node("n1");
@@ -312,7 +315,7 @@ fn after_the_adoption_of_one_volume_the_task_advises_that_of_the_other() {
 #[test]
 fn a_copy_that_is_empty_or_forgotten_is_no_problem() {
     let mut world = crowded(bind("/srv/db"));
-    as_replica_of_several(&mut world, |world| world.drain("n1"));
+    leave_files_behind(&mut world, |world| world.drain("n1"));
     assert_eq!(location(&mut world, "db.1"), "n2");
     for (condition, count) in
         [(CopyCondition::Empty, 0), (CopyCondition::Exempt, 0), (CopyCondition::Present, 1)]

@@ -8,7 +8,7 @@ use swarm_types::{
 };
 
 /// Stores what n1 has found in the copy.
-fn observe(world: &mut World, name: &str, condition: CopyCondition, is_blank: bool) {
+pub(super) fn observe(world: &mut World, name: &str, condition: CopyCondition, is_blank: bool) {
     let mut volume =
         Volume::clone(world.state.volumes().named(name).expect("the data has a record"));
     let copy = volume.copies.get_mut(&world.node_id("n1")).expect("n1 has a copy");
@@ -223,4 +223,57 @@ fn the_label_also_frees_a_volume_that_an_adoption_has_pinned() {
     world.down("n3");
 
     assert_eq!(location(&mut world, "db.1"), "n1");
+}
+
+#[test]
+fn neither_a_reader_nor_a_helper_lifts_the_refusal_of_more_replicas() {
+    let read_only = |spec: &mut ServiceSpec| {
+        mount("data")(spec);
+        spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = true;
+    };
+
+    let world =
+        filled().service_with("web", 2, read_only).service_with("dump", 1, mount("data")).settled();
+
+    assert!(check_update(&world, replicas(4)).is_err());
+}
+
+#[test]
+fn a_stopped_service_does_not_return_beside_its_successor() {
+    let mut world = filled();
+    world.scale("db", 0);
+
+    let world = world.settled().service_with("next", 1, mount("data")).settled();
+
+    assert!(check_update(&world, replicas(1)).unwrap_err().contains("another service"));
+}
+
+#[test]
+fn a_new_service_waits_until_it_is_known_which_of_two_copies_has_files() {
+    let world = World::with_nodes(2).service_with("db", 1, mount("data"));
+    let mut world = searched(world, &["n1", "n2"]);
+    assert_waits(&mut world, "db.1", "volume data is on 2 nodes");
+
+    observe(&mut world, "data", CopyCondition::Empty, true);
+
+    assert_eq!(location(&mut world, "db.1"), "n2");
+}
+
+#[test]
+fn a_constraint_gives_a_second_service_its_own_bind_and_a_renamed_one_none() {
+    for (is_renamed, expected) in [(false, "n2"), (true, "volume /srv/db is on node n1")] {
+        let bind = || super::claims::bind("/srv/db");
+        let mut world = World::with_nodes(2).service_with("first", 1, bind()).settled();
+        if is_renamed {
+            world.remove("first");
+        }
+
+        let mut world = world.settled().service_with(
+            "second",
+            1,
+            both(bind(), constrain(&["node.hostname==n2"])),
+        );
+
+        assert!(location(&mut world, "second.1").starts_with(expected));
+    }
 }

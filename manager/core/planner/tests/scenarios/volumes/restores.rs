@@ -291,7 +291,7 @@ fn a_dead_host_that_returns_is_no_second_home() {
 #[test]
 fn a_task_that_has_started_empty_gets_its_data_where_it_runs() {
     let mut world = saved(World::with_nodes(2).service_with("db", 1, mount("data")));
-    as_replica_of_several(&mut world, |world| world.down("n1"));
+    leave_files_behind(&mut world, |world| world.down("n1"));
     let mut world = saved(world);
     assert!(restore(&mut world, of("data"), "").contains("name one with --from"));
     assert_eq!(

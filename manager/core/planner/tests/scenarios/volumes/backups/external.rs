@@ -35,9 +35,10 @@ fn is_complete(world: &World) -> bool {
 fn a_writable_mount_is_missing_until_a_label_decides() {
     for mount in [volume("local", &NFS), volume("nas", &[])] {
         let reader = add_mount(Mount { read_only: true, ..mount.clone() });
-        assert!(is_complete(&World::with_nodes(1).service_with("web", 1, reader).settled()));
+        let host = || World::with_nodes(1).with_plugin("nas");
+        assert!(is_complete(&host().service_with("web", 1, reader).settled()));
 
-        let mut world = World::with_nodes(1).service_with("web", 1, add_mount(mount)).settled();
+        let mut world = host().service_with("web", 1, add_mount(mount)).settled();
         assert_eq!((&*coverage(&world), is_complete(&world)), ("files=External", false));
 
         world.update("web", label(INCLUDE_LABEL, "/files"));
@@ -95,7 +96,7 @@ fn storage_that_may_differ_is_saved_on_each_node() {
     for mount in [volume("local", &per_node), volume("disks", &[])] {
         let spec = both(add_mount(mount), label(INCLUDE_LABEL, "/files"));
 
-        let world = World::with_nodes(2).global_with("web", spec).settled();
+        let world = World::with_nodes(2).with_plugin("disks").global_with("web", spec).settled();
 
         assert_eq!(Coverage::of(&world.state).covered.len(), 2);
     }

@@ -63,16 +63,17 @@ fn restore(target: &TargetSurvey, epoch: u64) -> Leader {
     restore_with(target, epoch, FormerHosts::Gone)
 }
 
-/// The only manager of the backup is `old`, which is down afterwards.
+/// The only manager of the backup is n9, which is down afterwards.
 fn restore_with(target: &TargetSurvey, epoch: u64, hosts: FormerHosts) -> Leader {
     let (mut site, _) = first_site();
     let world = &mut site.world;
-    world.add_node("old");
-    world.edit_node("old", |node| {
+    world.add_node("n9");
+    world.edit_node("n9", |node| {
         node.role = swarm_types::Role::Manager;
         node.raft_id = Some(1);
+        node.manager_addr = Some("10.0.0.9:2377".parse().expect("it is an address"));
     });
-    world.down("old");
+    world.down("n9");
 
     world.commit(Actor::Planner, backups::plan_succession(&world.state, target, world.now, hosts));
     world.commit(Actor::Planner, backups::plan_wait_for_managers(&world.state, hosts));
@@ -125,9 +126,9 @@ fn a_restored_swarm_owns_the_target_once_its_former_manager_is_removed_or_has_jo
         let mut new = restore_with(&target, 10, FormerHosts::MayReturn);
 
         if has_joined {
-            new.world.node_state("old", NodeState::Ready);
+            new.world.node_state("n9", NodeState::Ready);
         } else {
-            new.world.remove_node("old");
+            new.world.remove_node("n9");
         }
 
         assert!(new.survey(&mut target) && !old.survey(&mut target));
@@ -141,7 +142,7 @@ fn a_late_removal_hides_no_newer_backup_of_production() {
     let mut trial = restore_with(&target, 10, FormerHosts::MayReturn);
     let saved_at = production.save_night(&mut target);
 
-    trial.world.remove_node("old");
+    trial.world.remove_node("n9");
 
     assert!(!trial.survey(&mut target) && production.survey(&mut target));
     assert_eq!(choose(&target, None), Ok(saved_at));

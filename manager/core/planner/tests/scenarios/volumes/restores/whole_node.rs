@@ -51,7 +51,7 @@ fn a_node_with_all_its_data_is_refused() {
 #[test]
 fn data_that_a_task_had_left_before_replaces_nothing() {
     let mut world = saved(World::with_nodes(2).service_with("db", 1, mount("data")));
-    as_replica_of_several(&mut world, |world| world.drain("n1"));
+    leave_files_behind(&mut world, |world| world.drain("n1"));
     world.advance(60);
 
     world.down("n1");
