@@ -17,8 +17,8 @@ pub(super) fn a_dump_needs_the_right_to_enter(cluster: &Cluster) -> Result<()> {
     let find_marker = "swarm service exec vault_db ls /data";
 
     // The new spec is harmless and fits no node, so the old task stays.
-    let flags =
-        "--cap-drop SYS_ADMIN --constraint-add node.labels.absent==1 --update-order start-first";
+    let flags = "--cap-drop SYS_ADMIN --constraint-add node.labels.absent==1 --update-order start-first \
+        --label-add swarm.volume.writers=many";
     user.run(&format!("swarm service update --detach {flags} --label-add {dump} vault_db"))?
         .ok()?;
     user.run("swarm backup run vault_data")?.fails_with("the dump command is refused")?;
