@@ -16,10 +16,10 @@ unit: ## Run the tests that need neither root nor Docker; ONLY=manager/core/plan
 smoke: ## Run only the promises of the README, on one cluster
 	@ONLY=smoke: sh scripts/test.sh test
 
-test: ## Run the tests of the programs, and the promises of the README on real engines; ONLY and REPEAT as above
+test: ## Run most tests of the programs, and the promises of the README on real engines; ONLY and REPEAT as above
 	@sh scripts/test.sh test
 
-test-all: ## Also run all checks on hosts, the examples, the web UI and the simulation; JOBS=2 limits the clusters, ALLOW_SKIPS=yes allows skips
+test-all: ## Also run the other tests, the checks on hosts, the web UI and the simulation; JOBS=2 limits the clusters, ALLOW_SKIPS=yes allows skips
 	@sh scripts/test.sh test-all
 
 test-long: ## Run `make test-all`, 1,000 seeds, chaos, upgrades and the tests of the packages; PART=chaos runs one part

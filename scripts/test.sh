@@ -37,7 +37,7 @@ run_test() {
 	keep_root
 	build_selected_programs
 
-	[ "$filter" ] || crates=$(echo "$crates" | grep -v "$tool_crate_pattern")
+	[ "$filter" ] || crates=$(echo "$crates" | grep -v "$later_crate_pattern")
 	run_on_hosts unit,test
 }
 
@@ -54,7 +54,7 @@ run_test_all() {
 		build_selected_programs
 	else
 		step "test the web UI" sh scripts/web.sh test
-		[ "${AFTER_TEST:-}" != yes ] || test_tools
+		[ "${AFTER_TEST:-}" != yes ] || test_later_crates
 		step "optimize the manager and the simulation" build_optimized
 		programs=$optimized
 		runner=cluster-tests
@@ -64,12 +64,18 @@ run_test_all() {
 		echo "test: a download has failed, see above. ALLOW_SKIPS=yes runs the checks that do not need it." >&2
 		exit 1
 	}
-	if [ "${AFTER_TEST:-}" = yes ]; then run_on_hosts test-all; else run_on_hosts unit,test,test-all; fi
+	if [ "${AFTER_TEST:-}" = yes ]; then
+		run_on_hosts test-all
+	elif [ "$filter" ]; then
+		run_on_hosts unit,test,test-all,test-long
+	else
+		run_on_hosts unit,test,test-all
+	fi
 }
 
 # Runs the short tests that `make test` leaves out.
-test_tools() (
-	crates=$(echo "$crates" | grep "$tool_crate_pattern")
+test_later_crates() (
+	crates=$(echo "$crates" | grep "$later_crate_pattern")
 	CHECK=
 	step "build the runner" build --bins --package swarm-test-runner
 	run_on_hosts unit,test

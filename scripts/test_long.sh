@@ -7,7 +7,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/lib/build.sh
-all_parts="test seeds endurance compose traefik chaos data databases examples tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
+all_parts="test settings seeds endurance compose traefik chaos data databases examples tutorial backups upgrades acme engines sso containerd wireguard packages guests selinux arm64"
 packed_programs=${SWARM_BIN_DIR:-}
 upgraded_programs=${SWARM_UPGRADE_FROM:-}
 life_seeds=${SWARM_LIFE_SEEDS:-}
@@ -19,6 +19,11 @@ unset ONLY AFTER_TEST ALLOW_SKIPS MAKEFLAGS SWARM_BIN_DIR SWARM_ENGINE_SEEDS SWA
 
 run_test() {
 	CHECK=yes sh scripts/test.sh test-all
+}
+
+run_settings() {
+	sh scripts/fetch.sh oldest-docker newest-docker sshd moto && sh examples/images.sh --make etcd prometheus node-exporter || return
+	run_checks SWARM_ALL_CASES=yes "" --sizes test-long
 }
 
 run_seeds() {

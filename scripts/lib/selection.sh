@@ -7,8 +7,9 @@ list_crates() {
 	sed -n '/^members = /,/^]/s/^ *"\(.*\)",/\1/p' Cargo.toml
 }
 
-# Matches the directories of the crates that are tools for development, and no part of a program.
-tool_crate_pattern='^\(tests\|benchmarks\)\(/\|$\)'
+# Matches the directories of the crates that a whole `make test` leaves to `make unit` and `make test-all`: the tools for development, and
+# the two largest suites. Those run in memory, so they say nothing about this machine.
+later_crate_pattern='^\(tests\|benchmarks\|manager/api\|manager/core/planner\)\(/\|$\)'
 
 # usage: starts_with_crate FILTER. Succeeds for `agent` and for `agent worker::`, and fails for `agent restarts: a task survives`.
 starts_with_crate() {

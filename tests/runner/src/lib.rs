@@ -51,7 +51,7 @@ struct Options {
     #[arg(long)]
     crates: bool,
     /// Runs the tests and checks that these targets of `make` add to the next smaller one.
-    #[arg(long, value_delimiter = ',', default_value = "unit,test,test-all")]
+    #[arg(long, value_delimiter = ',', default_value = "unit,test,test-all,test-long")]
     sizes: Vec<Size>,
     /// The number of scenarios that run at the same time [default: as many as the cores and the
     /// memory allow].
@@ -97,7 +97,7 @@ pub fn main(all: &[Scenario]) -> ExitCode {
     thread::scope(|scope| {
         if options.crates {
             // Many tests wait for timers. Beside all scenarios the cores are busy anyway.
-            let jobs = if largest_size == Size::TestAll { cores + 1 } else { 3 * cores };
+            let jobs = if largest_size >= Size::TestAll { cores + 1 } else { 3 * cores };
             let (options, results) = (&options, &results);
             scope.spawn(move || run_crate_tests(options, jobs, results));
         }

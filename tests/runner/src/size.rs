@@ -16,6 +16,26 @@
 const NEEDS_OF_TEST: [&str; 4] = ["root", "a host", "curl", "busybox"];
 /// The scenario with the promises of the README.
 const SCENARIO_OF_TEST: &str = "smoke";
+/// These scenarios are slow, and repeat in a special setting what others check. CI has no time for
+/// them.
+const SCENARIOS_OF_TEST_LONG: [&str; 16] = [
+    "adoption",
+    "clocks",
+    "cloud networks",
+    "distant managers",
+    "encryption switch",
+    "example etcd",
+    "example observability",
+    "external ca",
+    "image sharing among managers",
+    "macvlan",
+    "manager behind a NAT",
+    "manager copies",
+    "oldest docker cli on a cluster",
+    "oldest docker cli on the engine",
+    "slow engine",
+    "turns of backups",
+];
 
 /// The smallest target of `make` that runs a test. Each test has one size, so runs of different
 /// sizes repeat nothing.
@@ -24,6 +44,7 @@ pub(crate) enum Size {
     Unit,
     Test,
     TestAll,
+    TestLong,
 }
 
 /// The meaning of the reason in an `#[ignore]` attribute.
@@ -36,14 +57,21 @@ pub(crate) enum IgnoreReason {
 
 impl Size {
     pub(crate) fn of_scenario(name: &str) -> Self {
-        if name == SCENARIO_OF_TEST { Self::Test } else { Self::TestAll }
+        if name == SCENARIO_OF_TEST {
+            Self::Test
+        } else if SCENARIOS_OF_TEST_LONG.contains(&name) {
+            Self::TestLong
+        } else {
+            Self::TestAll
+        }
     }
 
+    /// Returns the target that runs a test of this size by its name.
     pub(crate) fn make_target(self) -> &'static str {
         match self {
             Self::Unit => "unit",
             Self::Test => "test",
-            Self::TestAll => "test-all",
+            Self::TestAll | Self::TestLong => "test-all",
         }
     }
 }
