@@ -323,7 +323,7 @@ paths:
       x-served-by: manager
   /swarm/backups/enable:
     post:
-      description: A target that the leader cannot write or open gets status 502.
+      description: A target that a manager cannot write or open gets status 502.
       operationId: enableBackups
       parameters: []
       requestBody:
@@ -337,11 +337,11 @@ paths:
           content:
             application/json:
               schema:
-                $ref: "#/components/schemas/BackupSettingsStatus"
+                $ref: "#/components/schemas/BackupEnableResponse"
           description: Success.
         default:
           $ref: "#/components/responses/Error"
-      summary: Enable the backups, or change their settings
+      summary: Enable the backups and start the first one, or change their settings
       x-right: cluster
       x-served-by: manager
   /swarm/backups/forget:
@@ -898,6 +898,23 @@ paths:
       summary: Change the addresses of this node, or the manager that it contacts
       x-right: cluster
       x-served-by: agent
+  /swarm/recovery:
+    get:
+      description: Serves `swarm restore`, which waits for the data.
+      operationId: inspectRecovery
+      parameters: []
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/RecoveryStatus"
+          description: Success.
+        default:
+          $ref: "#/components/responses/Error"
+      summary: Show what a restored swarm still lacks
+      x-right: cluster
+      x-served-by: manager
   /swarm/registries:
     get:
       description: Serves `swarm registry ls`. The response has no passwords.
@@ -3134,6 +3151,70 @@ components:
       - Target
       - Key
       type: object
+    BackupEnableResponse:
+      properties:
+        DeletedData:
+          anyOf:
+          - $ref: "#/components/schemas/Finding"
+          - type: "null"
+          description: A warning if deleted backups still take space in the bucket, and a note if the leader cannot tell. Null otherwise, and for a client of named stacks.
+        Keep:
+          type: string
+        MinAge:
+          description: No snapshot expires before this age, in nanoseconds.
+          minimum: 0
+          type: integer
+        NextRunAt:
+          description: Null while backups are disabled or another swarm owns the target, and in a rehearsal.
+          format: date-time
+          type:
+          - string
+          - "null"
+        Owner:
+          description: Null while backups are disabled, and in a rehearsal.
+          enum:
+          - pending
+          - this swarm
+          - other swarm
+          - null
+          type:
+          - string
+          - "null"
+        RestoredFrom:
+          anyOf:
+          - $ref: "#/components/schemas/RestoredState"
+          - type: "null"
+          description: Null unless `swarm restore URL` has started the swarm.
+        RunID:
+          description: The backup that the request has started. Null if the request has changed only the settings of backups that are complete.
+          type:
+          - string
+          - "null"
+        Schedule:
+          type: string
+        Timezone:
+          type: string
+        URL:
+          description: Empty for a client of named stacks.
+          type: string
+        UnprovenManagers:
+          description: Names each manager that could not be asked to test the target, with the cause.
+          items:
+            type: string
+          type: array
+      required:
+      - URL
+      - Schedule
+      - Timezone
+      - Keep
+      - MinAge
+      - NextRunAt
+      - Owner
+      - RestoredFrom
+      - DeletedData
+      - RunID
+      - UnprovenManagers
+      type: object
     BackupHeader:
       description: The origin of a backup, and the number of its objects by kind.
       properties:
@@ -4433,6 +4514,12 @@ components:
       type: object
     DrainPreview:
       properties:
+        ImmovableData:
+          description: The binds and the volumes of plugins that slots have on the node. No move copies them.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
         MovedSlots:
           additionalProperties:
             items:
@@ -4470,6 +4557,7 @@ components:
       - Total
       - Rows
       - Warnings
+      - ImmovableData
       - MovedSlots
       - QuorumRefusal
       - StopsPrimary
@@ -4944,6 +5032,27 @@ components:
       - Metric
       - Usage
       - Target
+      type: object
+    MissingData:
+      properties:
+        Message:
+          description: A sentence with the name, the cause and the remedy.
+          type: string
+        Name:
+          description: The name of a volume, or the path of a bind.
+          type: string
+        State:
+          enum:
+          - restoring
+          - awaits former node
+          - awaits new node
+          - dispensable
+          - blocked
+          type: string
+      required:
+      - Name
+      - State
+      - Message
       type: object
     MountRow:
       properties:
@@ -5586,6 +5695,22 @@ components:
       - Moves
       - Skipped
       - Truncated
+      type: object
+    RecoveryStatus:
+      properties:
+        AwaitedManagers:
+          description: The swarm saves no backups until these former managers are removed.
+          items:
+            type: string
+          type: array
+        MissingData:
+          description: One item for each former node of a volume or a bind.
+          items:
+            $ref: "#/components/schemas/MissingData"
+          type: array
+      required:
+      - AwaitedManagers
+      - MissingData
       type: object
     Reference:
       properties:
@@ -6276,6 +6401,11 @@ components:
           items:
             type: string
           type: array
+        TaskApartFromData:
+          description: A pending task whose constraints exclude the node of its data. Its error has the advice.
+          type:
+          - string
+          - "null"
         UnhealthyTasks:
           description: The kept tasks whose health check has failed for a minute since the service last changed.
           items:
@@ -6300,6 +6430,9 @@ components:
           type:
           - string
           - "null"
+        IsApartFromData:
+          description: Whether the constraints exclude the node of a task's data, so that it waits for a move.
+          type: boolean
         Message:
           description: Says what the service waits for, or why it failed.
           type: string

@@ -60,7 +60,7 @@ pub fn diff_stack_revisions(id: &str) -> String {
 pub const DISABLE_BACKUPS: &str = "/swarm/backups/disable";
 /// `GET`: Check the hosts, the cluster and the paths between nodes.
 pub const DOCTOR: &str = "/swarm/doctor";
-/// `POST`: Enable the backups, or change their settings.
+/// `POST`: Enable the backups and start the first one, or change their settings.
 pub const ENABLE_BACKUPS: &str = "/swarm/backups/enable";
 /// `POST`: Read a volume as a tar archive.
 pub fn export_volume(id: &str) -> String {

@@ -3,7 +3,7 @@
 //! For example, `db` has one replica and writes the volume `data` on n1. Its next task waits for
 //! n1, a second replica is refused, and the nightly backup saves the volume.
 //!
-//! - `mount_plan`: how closely a slot stays with each mount, and how many tasks may write it.
+//! - `volumes/mount_plan.rs`: how closely a slot stays with each mount, and who may write it.
 //! - `volumes/`: the records of the copies, the nodes that they allow a task, its former writers,
 //!   and what the nodes must protect. `missing_data.rs` holds the tasks of a restored cluster until
 //!   their data is back.
@@ -18,5 +18,4 @@
 //! The crate has no clock, randomness or I/O. The planner places the tasks, and moves the volumes.
 
 pub mod backups;
-pub mod mount_plan;
 pub mod volumes;

@@ -204,11 +204,11 @@ fn of_data() -> Vec<Fault> {
     vec![
         Fault {
             stack: "left",
-            breaks: vec![Deploy(database("h2")), Deploy(database("h1"))],
-            check: "data",
-            cause: "stays on node h2",
-            advice: "`swarm volume move --from h2 left_data h1`",
-            cures: vec![FollowAdvice],
+            breaks: vec![Deploy(database("h2")), Fail(database("h1"))],
+            check: "tasks",
+            cause: "is on node h2",
+            advice: "`swarm volume move left_data NODE`",
+            cures: vec![Swarm("volume move left_data h1")],
         },
         Fault {
             stack: "lost",

@@ -3,8 +3,9 @@
 use super::{
     coverage::Coverage,
     expiry::{clear_dates, update_dates},
-    ownership::{accept_former_owner, awaited_managers, recorded_states},
+    ownership::{accept_former_owner, recorded_states},
     pace::Throttle,
+    recorded_owner::awaited_managers,
     runs::{cancel_runs, new_run, put_run, waits_for_other_stack, with_companions},
     schedule::active_settings,
     sources::SourceDrafts,

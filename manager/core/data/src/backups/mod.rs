@@ -41,6 +41,7 @@ mod needs;
 mod ownership;
 mod pace;
 mod pauses;
+mod recorded_owner;
 mod results;
 mod retention;
 mod runs;
@@ -62,11 +63,12 @@ pub use expiry::may_shorten_retention;
 pub use first_run::plan_first_run;
 pub use needs::{CoverageGap, UncoveredImage, is_excluded, list_uncovered_images};
 pub use ownership::{
-    FormerHosts, OwnershipDecision, awaited_managers, decide_ownership, next_claim,
-    plan_succession, plan_wait_for_managers, record_ownership, recorded_states, target_owner,
+    FormerHosts, OwnershipDecision, decide_ownership, next_claim, plan_succession,
+    plan_wait_for_managers, record_ownership, recorded_states,
 };
 pub use pace::pause_between_backups;
 pub use pauses::{PauseTerms, SpecAuthor};
+pub use recorded_owner::{awaited_managers, target_owner};
 pub use results::{StepError, StepOutput, forget_missing_snapshots, record_step};
 pub use retention::snapshots_to_delete;
 pub use runs::{BackupPlan, plan_backups};

@@ -6,7 +6,7 @@
 
 use super::{
     coverage::{Coverage, CoveredData},
-    ownership::target_owner,
+    recorded_owner::target_owner,
 };
 use std::time::Duration;
 use swarm_specs::{calendar::Calendar, defaults::SKEW_MAX};

@@ -10,6 +10,7 @@ use super::{
     missing_data::{
         advise_restore, backup_of, find_blocking_restore, find_missing_data, find_restored_mount,
     },
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,
         written,
@@ -19,7 +20,6 @@ use super::{
     stack_files::find_unlisted_writer,
     unclaimed_writes::find_endangered_copies,
 };
-use crate::mount_plan::DataPlacement;
 use std::collections::BTreeSet;
 use swarm_specs::{
     SpecConstraints,

@@ -5,11 +5,11 @@
 //! the next task waits. After `stack rm`, the same report deletes the copy unless it is sticky.
 
 use super::{
+    mount_plan::{DataPlacement, MountPlan},
     mounts::{accepts_loss, own_data, owner_of, slot_data},
     records::VolumeRecords,
     replaced_copies::record_unknown_move,
 };
-use crate::mount_plan::{DataPlacement, MountPlan};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

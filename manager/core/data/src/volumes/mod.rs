@@ -3,8 +3,8 @@
 //! For example, `db.1` has written to the volume `data` on node n1, and n1 goes down. The next
 //! task of that slot waits for n1, because it would start with an empty volume on any other node.
 //!
-//! `contents` says whether a copy has files. `sole_writer` refuses a spec that adds a writer to the
-//! data of one replica.
+//! `mount_plan` says which copies a slot waits for, and `contents` whether a copy has files.
+//! `sole_writer` refuses a spec that adds a writer to the data of one replica.
 //!
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a
 //! name. `records` notes on which node each slot has its data, `binding` derives where its next
@@ -39,6 +39,7 @@ mod contents;
 pub mod image_volumes;
 pub mod members;
 pub mod missing_data;
+mod mount_plan;
 pub mod mounts;
 pub mod obstacle;
 pub(crate) mod queries;

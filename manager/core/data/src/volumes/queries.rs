@@ -2,10 +2,10 @@
 
 use super::{
     contents::{CopyContents, SlotCopy},
+    mount_plan::DataPlacement,
     mounts::{accepts_loss, lasting_slot, owner_of},
     records::VolumeRecords,
 };
-use crate::mount_plan::DataPlacement;
 use swarm_specs::predicates::is_desired;
 use swarm_state::{Service, State, VolumeMove};
 use swarm_types::{

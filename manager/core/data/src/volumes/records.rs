@@ -5,13 +5,13 @@
 //! has left it.
 
 use super::{
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims,
         slot_data, written,
     },
     users::UserIndex,
 };
-use crate::mount_plan::DataPlacement;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

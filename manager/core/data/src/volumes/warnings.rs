@@ -6,13 +6,13 @@
 use super::{
     conditions::explain_departure,
     image_volumes::warn_of_image_volume,
+    mount_plan::DataPlacement,
     mounts::{
         accepts_loss, group_claims, has_anonymous_data, is_sticky, own_data, owner_of, spec_claims,
     },
     records::VolumeRecords,
     writers::contested_data,
 };
-use crate::mount_plan::DataPlacement;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_specs::{
     SpecConstraints, predicates::is_live, service_status::replicas, spec_diff::is_up_to_date,

@@ -8,13 +8,10 @@ use super::{
     ASSIGNED, Group, assign, failing_nodes, filters::PlacementRequest, keep_pending,
     volumes::will_fit, wait_reason::WaitReason,
 };
-use crate::{
-    orchestrator::UpdateSettings, planning_pass::PlanningPass, sidecars::sidecars_of,
-    slots::SlotKey,
-};
+use crate::{planning_pass::PlanningPass, sidecars::sidecars_of, slots::SlotKey};
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_data::volumes::image_volumes::{arrival_time, keeps_image_volumes};
-use swarm_specs::predicates::{is_live, is_on_node};
+use swarm_specs::predicates::{is_live, is_on_node, starts_first};
 use swarm_state::{State, Task};
 use swarm_types::{ServiceId, anonymous_volumes::ImageVolumeHome};
 
@@ -40,7 +37,7 @@ fn find_home(state: &State, slot: &[Arc<Task>], new: &Task) -> Option<ImageVolum
 
     // With start-first, an old task outlives its failed successor.
     let mut earlier = Vec::from_iter(slot.iter().filter(|task| task.id != new.id));
-    if UpdateSettings::of(state.service(new.service_id?)?).start_first {
+    if starts_first(state.service(new.service_id?)?) {
         earlier.sort_by_key(|task| (is_live(task), task.updated_at));
     }
 

@@ -7,8 +7,7 @@
 //! the tasks stays in the phase `cancelling` until the node has undone that.
 
 use super::{
-    home_records::HomeRecords, hostname_ties::move_hostname_homes,
-    recovery::describe_failed_recovery, restore_group::RestoreGroup,
+    home_records::HomeRecords, hostname_ties::move_hostname_homes, restore_group::RestoreGroup,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_data::{
@@ -277,4 +276,26 @@ fn edit_recoveries(
             edit(recovery, name, &copy.hostname);
         }
     }
+}
+
+/// Returns the obstacle of a copy after its restore has failed, with a command for each choice.
+///
+/// It names the nodes by their ids, because the restoring host often has the name of the former one.
+fn describe_failed_recovery(state: &State, part: &VolumeMove, name: &str, error: &str) -> String {
+    let host = state.hostname(part.target);
+    let origin = part.restore.as_ref().map_or(part.source, |restore| restore.origin);
+    let (origin, source, target) = (origin.short(), part.source.short(), part.target.short());
+
+    // The path of a bind may have any character.
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
+    let name =
+        if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+
+    format!(
+        "is not back on node {host} ({error}): take the backup with \
+         `swarm volume restore --from {origin} --node {target} {name}`, which sets present files \
+         aside, keep the files on that node with \
+         `swarm volume adopt --from {source} {name} {target}`, or give the data up with \
+         `swarm volume forget --node {source} {name}`"
+    )
 }

@@ -5,14 +5,12 @@
 //! another node.
 
 use super::{Binding, SlotLocation, SlotRequest};
-use crate::{
+use crate::volumes::{
+    contents::{CopyContents, SlotCopy},
     mount_plan::{DataPlacement, MountPlan},
-    volumes::{
-        contents::{CopyContents, SlotCopy},
-        mounts::{lasting_slot, owner_of},
-        obstacle::VolumeObstacle,
-        records::VolumeRecords,
-    },
+    mounts::{lasting_slot, owner_of},
+    obstacle::VolumeObstacle,
+    records::VolumeRecords,
 };
 use swarm_specs::predicates::starts_first;
 use swarm_state::{CopyState, Service, Task, Volume, VolumeCopy};

@@ -6,7 +6,7 @@
 //! A plan is derived from the specs, the settings of the cluster and the records, and is never
 //! stored. A label only overrides one of its fields.
 
-use crate::volumes::{
+use super::{
     mounts::{accepts_loss, own_claims},
     records::VolumeRecords,
 };
