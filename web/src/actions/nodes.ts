@@ -21,7 +21,9 @@ export async function drain(row: NodeRow): Promise<Action> {
   const taskChanges = moves.Rows.map(({ Task, Outcome, Detail }) => ({
     name: Task,
     from: row.Name,
-    ...(Outcome === "moves" ? { to: Detail } : { note: `It ${Outcome === "waits" ? "stops and waits" : Outcome}${Detail && ": "}${Detail}` }),
+    ...(Outcome === "moves"
+      ? { to: Detail }
+      : { note: `It ${Outcome === "waits" ? "stops and waits" : Outcome}${Detail && ": "}${Detail}` }),
   }));
   return {
     title: `Drain ${row.Name}`,

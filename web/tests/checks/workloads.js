@@ -42,7 +42,10 @@ export default async function ({ logIn, checkAccessibility }) {
   await swarm(`backup enable file://${process.env.HOME}/backups --key-file ${process.env.HOME}/backup.key --schedule @yearly --detach`);
   await follow(page, "Backups");
   await confirm(await openDialog(page, "Back up now"), "Back up");
-  await page.getByRole("row", { name: /^state.*Saved/ }).first().waitFor();
+  await page
+    .getByRole("row", { name: /^state.*Saved/ })
+    .first()
+    .waitFor();
   await confirm(await openDialog(page, "Restore", { "As a new volume": "old-ledger" }), "Restore");
   await see(byRole(page, "region", "Restores"), "Restored");
   await checkAccessibility(page);
