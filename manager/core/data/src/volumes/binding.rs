@@ -331,7 +331,7 @@ impl VolumeRecords<'_> {
             );
         };
 
-        let moving = if is_bind_path(name) {
+        let moving = if is_bind_path(name) || self.is_plugin_volume(name) {
             format!("copy the files and run `swarm volume adopt --force {from} NODE`")
         } else if self.has_tied_user(name, node.id()) {
             format!(

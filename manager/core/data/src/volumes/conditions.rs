@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use swarm_specs::predicates::awaits_container_start;
+use swarm_specs::predicates::{awaits_container_start, is_node_gone};
 use swarm_state::{Change, CopyState, Departure, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     NodeId, Timestamp,
@@ -418,8 +418,9 @@ pub(crate) fn explain_departure(
              and then run {forget}"
         )
     } else {
+        let start = if is_node_gone(state, node) { "start that node and " } else { "" };
         format!(
-            "bring it to the task with `swarm volume move --from {host} {name} {target}`, \
+            "{start}bring it to the task with `swarm volume move --from {host} {name} {target}`, \
              or give it up with {forget}"
         )
     };

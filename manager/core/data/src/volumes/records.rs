@@ -28,7 +28,7 @@ use swarm_state::{
 use swarm_types::{
     NodeId, ServiceSpec, TaskState, Timestamp,
     access::stack_of,
-    claims::{CopyCondition, concurrent_slots, is_bind_path},
+    claims::{CopyCondition, Storage, concurrent_slots, is_bind_path},
     volumes::{MovePhase, sticky_label},
 };
 
@@ -157,6 +157,11 @@ impl<'a> VolumeRecords<'a> {
         let mut parts = self.move_of(volume).map(|moving| moving.parts()).unwrap_or_default();
         parts.retain(|part| part.volumes.contains(&volume.name));
         parts
+    }
+
+    /// Whether a service mounts the name as the volume of a plugin, which no command copies.
+    pub fn is_plugin_volume(&self, name: &str) -> bool {
+        self.users.of(name).iter().any(|user| user.storage == Storage::Plugin)
     }
 
     /// Whether the slots of `owner` wait for the node of this data, even if it has no files.

@@ -6,7 +6,7 @@ use swarm_state::State;
 use swarm_types::{
     ServiceSpec,
     access::stack_of,
-    claims::{DataClaim, is_bind_path},
+    claims::{DataClaim, Storage, is_bind_path},
     deploy::ServicePhase,
 };
 
@@ -23,6 +23,7 @@ pub(crate) struct DataUser<'a> {
     pub(crate) is_writer: bool,
     /// Whether the specs alone make its slot wait for the files.
     pub(crate) belongs_to_slot: bool,
+    pub(crate) storage: Storage,
     /// False while a deployment has yet to write the spec.
     pub(crate) is_stored: bool,
 }
@@ -73,6 +74,7 @@ impl<'a> UserIndex<'a> {
                         spec,
                         slot,
                         is_writer,
+                        storage: claim.storage,
                         belongs_to_slot: claim.belongs_to_slot(mounting, spec),
                         is_stored: id.is_some(),
                     });

@@ -18,8 +18,11 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_data::{
     backups::is_excluded,
     volumes::{
-        commands::VolumeError, members::MemberVolume, missing_data::format_restore_command,
-        mounts::accepts_loss, records::VolumeRecords,
+        commands::VolumeError,
+        members::MemberVolume,
+        missing_data::{backup_of, format_restore_command},
+        mounts::accepts_loss,
+        records::VolumeRecords,
     },
 };
 use swarm_specs::predicates::{is_node_gone, is_ready};
@@ -164,6 +167,12 @@ enum RecoveryObstacle<'a> {
     )]
     AwaitsOperator { host: &'a str, name: &'a str, command: String },
     #[error(
+        "was on node {host}, in storage that no restore writes: if a node has its files, run \
+         `swarm volume adopt --from {host} {name} NODE`; to get them there, run `{command}` and \
+         copy them; or start empty with `swarm volume forget --node {host} {name}`"
+    )]
+    External { host: &'a str, name: &'a str, command: String },
+    #[error(
         "was on node {host}, and the replica on node {survivor} is newer than the backup: \
          start this member empty with `swarm volume forget --node {host} {name}`"
     )]
@@ -277,6 +286,9 @@ impl<'a> MissingCopy<'a> {
 
         let obstacle = match format_restore_command(state, name, home) {
             None => RecoveryObstacle::NoBackup { host, name },
+            Some(command) if backup_of(state, name, home).is_some_and(|own| own.is_external()) => {
+                RecoveryObstacle::External { host, name, command }
+            }
             // The operator has cancelled the restore, or scaling has removed the slot.
             Some(command)
                 if recovery.is_manual || !users.iter().any(UsingSlot::is_within_replicas) =>

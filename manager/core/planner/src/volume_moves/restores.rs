@@ -378,8 +378,16 @@ impl TargetChoice<'_> {
                 && self.earlier_parts.iter().all(|part| part.target != node.id())
                 && recovery.is_none_or(|recovery| !recovery.failed_on.contains(&node.id()))
         });
+
+        // A recovery replaces no files, so it tries a node with a copy last. That node then tells
+        // whether its files are newer than the backup.
+        let meets_copy = |node: &Node| {
+            let mut volumes = self.volumes.iter().filter_map(|name| state.volumes().named(name));
+            recovery.is_some() && volumes.any(|volume| volume.copies.contains_key(&node.id()))
+        };
         nodes.sort_by_key(|node| {
-            (!with_data.contains(&node.id()), Some(&node.api.description.hostname) != hostname)
+            let has_other_name = Some(&node.api.description.hostname) != hostname;
+            (meets_copy(node), !with_data.contains(&node.id()), has_other_name)
         });
 
         let mut first_error = None;
@@ -409,7 +417,11 @@ impl TargetChoice<'_> {
         let is_occupied = |name: &&String| {
             let copy =
                 state.volumes().named(name).and_then(|volume| volume.copies.get(&target.id()));
-            copy.is_some_and(|copy| !copy.slots.is_empty() || self.kind == RestoreKind::Recovery)
+            copy.is_some_and(|copy| {
+                // The copy of a global service lists no slot.
+                let is_current = copy.state != CopyState::Kept && copy.replacement.is_none();
+                !copy.slots.is_empty() || (is_current && self.kind == RestoreKind::Recovery)
+            })
         };
         if let Some(volume) = self.volumes.iter().find(is_occupied) {
             return Err(VolumeError::Occupied { volume: volume.clone(), node });

@@ -78,9 +78,13 @@ fn classify_obstacle(
                 MissingDataState::AwaitsNewNode
             }
         }
-        RecoveryObstacle::NoBackup { .. } | RecoveryObstacle::AwaitsOperator { .. } => {
+        RecoveryObstacle::NoBackup { .. }
+        | RecoveryObstacle::AwaitsOperator { .. }
+        | RecoveryObstacle::External { .. } => {
+            // The users of a group leave out the volume of a plugin, which no restore writes.
             let users = missing.group.users(missing.name);
-            let has_task = users.iter().any(UsingSlot::is_within_replicas);
+            let has_task = users.iter().any(UsingSlot::is_within_replicas)
+                || records.is_plugin_volume(missing.name);
             // The task of excluded data starts empty once the former node is removed.
             let is_excluded =
                 missing.recovery.is_manual && missing.is_dispensable(records, &users, true);

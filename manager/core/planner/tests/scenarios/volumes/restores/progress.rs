@@ -67,3 +67,31 @@ fn data_without_a_backup_blocks_unless_a_label_excludes_it() {
 
     assert_eq!(list_states(&mut world), "cache dispensable, data blocked");
 }
+
+#[test]
+fn the_volume_of_a_plugin_blocks_until_the_operator_decides() {
+    let of_plugin = |spec: &mut ServiceSpec| {
+        let driver_config = Some(Driver { name: "disks".into(), ..Driver::default() });
+        spec.task_template.container_spec.get_or_insert_default().mounts[0].volume_options =
+            Some(VolumeOptions { driver_config, ..VolumeOptions::default() });
+    };
+    let world = saved(World::with_nodes(1).with_plugin("disks"));
+    let world = world.service_with("db", 1, both(mount("data"), of_plugin)).settled();
+
+    let mut world = restored_with(world, FormerHosts::Gone);
+    world.add_node("n2");
+
+    assert_eq!(list_states(&mut world), "data blocked");
+}
+
+#[test]
+fn a_node_with_a_known_copy_gets_the_restore_if_no_other_one_fits() {
+    let mut world = restored_with(saved(database()), FormerHosts::Gone);
+    let id = world.add_node("n4");
+    let mut volume = Volume::clone(world.state.volumes().named("data").unwrap());
+    volume.copies.insert(id, VolumeCopy::new(world.node("n4"), CopyState::Kept, world.now));
+
+    world.commit(Actor::Planner, vec![Change::update(Object::Volume(Arc::new(volume)))]);
+
+    assert_eq!(list_states(&mut world), "data restoring");
+}
