@@ -139,7 +139,7 @@ export function removeService(row: ServiceRow): Action {
     isDestructive: true,
     preview: () => ({
       changes: [{ name: "Service", from: row.Name }],
-      effect: `This removes ${count(row.Desired, "task")} with their logs. Named volumes stay, and so does a volume of the image, for seven days.`,
+      effect: `This removes ${count(row.Desired, "task")} with their logs. Named volumes stay. A volume that the image declares stays for seven days.`,
       warning: "A removed service cannot be rolled back.",
       command: command("service rm", row.Name),
       apply: () => request("DELETE", `/services/${row.ID}`).then(() => ({ path: pathTo("services") })),
