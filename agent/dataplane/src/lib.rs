@@ -79,6 +79,7 @@ mod probe;
 mod program;
 mod reachability;
 mod report;
+mod socket_table;
 mod transit;
 mod tunnel;
 mod watch;
@@ -117,6 +118,7 @@ pub use reachability::{
     probe_node,
 };
 pub use report::Report;
+pub use socket_table::{Listener, count_tcp_sockets, list_listeners};
 pub use transit::{TRANSIT_VNI, Transit, count_transit_connections, transit_id};
 pub use tunnel::{
     TUNNEL_BYTES, TunnelPinger, UserspaceTunnel, check_tunnel_support, observe_tunnel_peer,

@@ -9,11 +9,11 @@
 //! process that binds one of them in the meantime receives no traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader};
+use std::fs;
+use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt,
@@ -25,6 +25,7 @@ use crate::desired::{Family, Mesh, Protocol};
 use crate::devices::routes::unspecified;
 use crate::names::Prefix;
 use crate::report::Report;
+use crate::socket_table::list_listeners;
 
 type PortKey = (Family, Protocol, u16);
 
@@ -267,7 +268,13 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
         return PortOwner::Listener;
     }
 
-    let Ok(mut addresses) = listeners(protocol, port) else { return PortOwner::Listener };
+    let Ok(listeners) = list_listeners(Path::new("/proc/thread-self"), protocol) else {
+        return PortOwner::Listener;
+    };
+    let on_port = listeners.iter().filter(|listener| listener.address.port() == port);
+    // An IPv6 socket may be bound to an IPv4-mapped address.
+    let mut addresses =
+        Vec::from_iter(on_port.map(|listener| listener.address.ip().to_canonical()));
     addresses.retain(|address| Family::of(*address) == Family::of(own));
 
     if addresses.is_empty() {
@@ -277,58 +284,6 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
     } else {
         PortOwner::Listener
     }
-}
-
-/// Returns the addresses that have a listener on `port` in the calling thread's namespace.
-fn listeners(protocol: Protocol, port: u16) -> io::Result<Vec<IpAddr>> {
-    let mut found = Vec::new();
-    // An IPv6 socket may be bound to an IPv4-mapped address.
-    for table in [protocol.to_string(), format!("{protocol}6")] {
-        // A kernel without IPv6 lacks the second table.
-        let Some(sockets) =
-            swarm_files::ignore_not_found(File::open(format!("/proc/thread-self/net/{table}")))?
-        else {
-            continue;
-        };
-
-        for line in BufReader::new(sockets).lines().skip(1) {
-            match listener(protocol, &line?) {
-                Some(own) if own.port() == port => found.push(own.ip().to_canonical()),
-                Some(_) => {}
-                // The kernel lists the listeners first, and many connections may follow.
-                None if protocol == Protocol::Tcp => break,
-                None => {}
-            }
-        }
-    }
-    Ok(found)
-}
-
-/// Parses a line of `/proc/net/{tcp,udp}[6]` and returns the local address if the socket is
-/// listening.
-fn listener(protocol: Protocol, line: &str) -> Option<SocketAddr> {
-    // `TCP_LISTEN`, or `TCP_CLOSE` for unconnected UDP sockets (net/tcp_states.h).
-    let listens = if protocol == Protocol::Tcp { "0A" } else { "07" };
-    let mut words = line.split_whitespace().skip(1);
-    let own = words.next()?;
-    let state = words.nth(1)?;
-    if state != listens {
-        return None;
-    }
-    let (address, port) = own.split_once(':')?;
-
-    // The address consists of 32-bit words in host byte order.
-    let words: Vec<_> = (0..address.len())
-        .step_by(8)
-        .map(|at| u32::from_str_radix(address.get(at..at + 8)?, 16).ok())
-        .collect::<Option<_>>()?;
-    let bytes: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).collect();
-    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
-        Ok(octets) => IpAddr::from(octets),
-        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
-    };
-
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]

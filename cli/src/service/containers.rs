@@ -75,7 +75,7 @@ pub(super) async fn find_all(target: &str, cli: &Cli) -> CliResult<Vec<TaskConta
             path: format!("/containers/{}", escape(id)),
             is_stable: is_ready(task)
                 && task.desired_state == TaskState::Running
-                && !task.status.is_unhealthy(),
+                && !task.status.is_unready(),
         })
     };
     let containers: Vec<_> = tasks.iter().filter_map(container_of).collect();

@@ -82,7 +82,7 @@ fn mode(service: &Service) -> &'static str {
 
 fn replicas(service: &Service) -> String {
     let status = service.service_status.unwrap_or_default();
-    let counts = format!("{}/{}", status.running_tasks, status.desired_tasks);
+    let counts = format!("{}/{}", status.ready_tasks(), status.desired_tasks);
     let mode = &service.spec.mode;
 
     if swarm_types::schedule::is_scheduled(&service.spec) {

@@ -72,7 +72,7 @@ pub use extensions::schedule;
 pub use extensions::sidecar;
 pub use extensions::volumes;
 pub use extensions::{Extensions, MalformedLabel, PIN_LABEL, RELOAD_LABEL, host_access};
-pub use extensions::{autoscale, bound_ports, canary, claims, hooks, members, restart};
+pub use extensions::{autoscale, bound_ports, canary, claims, hooks, members, readiness, restart};
 pub use ids::*;
 pub use mount::*;
 pub use network::*;

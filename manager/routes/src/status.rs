@@ -202,7 +202,7 @@ impl StatusView<'_> {
         // A task with a health check is running only after the check has passed.
         for service in backends.into_iter().filter_map(|id| self.state.service(id)) {
             let tasks = service_status(self.state, service);
-            status.healthy_tasks += tasks.running_tasks;
+            status.healthy_tasks += tasks.ready_tasks();
             status.desired_tasks += tasks.desired_tasks;
         }
 
@@ -289,7 +289,7 @@ impl StatusView<'_> {
 
     fn check_tasks(&self, id: ServiceId) -> Option<Finding> {
         let tasks = service_status(self.state, self.state.service(id)?);
-        if tasks.running_tasks != 0 {
+        if tasks.ready_tasks() != 0 {
             return None;
         }
 

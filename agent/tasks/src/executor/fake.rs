@@ -7,11 +7,11 @@ mod volumes;
 
 use super::{
     Container, ContainerConfig, ContainerEvent, ContainerEventKind, ContainerId, Executor,
-    ExecutorError, ExecutorFuture, ExitStatus, Health, ListedContainer, LocalData, Phase,
-    ProbeOutcome, ProbedTask, ProtectedVolumes, RunningStatus, StopOrigin, TaskFile,
-    container_config::DEFAULT_STOP_GRACE,
+    ExecutorError, ExecutorFuture, ExitStatus, Health, ListedContainer, ListeningSockets,
+    LocalData, Phase, ProbeOutcome, ProbedTask, ProtectedVolumes, RunningStatus, StopOrigin,
+    TaskFile, WatchedProcess, container_config::DEFAULT_STOP_GRACE,
 };
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
@@ -54,6 +54,12 @@ pub trait Hooks: Default + Send + 'static {
 
     /// Runs when a command of `swarm.pre-stop` begins. Returns its duration.
     fn before_stop_hook(&mut self, _task: TaskId) -> Option<Duration> {
+        None
+    }
+
+    /// Returns the time that the program needs to listen, and its port. Without an answer the host
+    /// cannot read its sockets.
+    fn listener(&self, _task: TaskId) -> Option<(Duration, u16)> {
         None
     }
 
@@ -102,6 +108,8 @@ pub struct FakeState<H> {
     /// The commands of the stop hooks so far. `false` fails, and `sleep` never ends.
     pub hook_commands: Vec<String>,
     volumes: volumes::FakeVolumes,
+    /// The last watched process of each task, and the time from which it listens.
+    listens_at: BTreeMap<TaskId, (i64, tokio::time::Instant)>,
     /// The first process of each container has the pid 1.
     last_restart_pid: i64,
     is_down: bool,
@@ -282,10 +290,31 @@ impl<H: Hooks> Executor for FakeEngine<H> {
     }
 
     fn probe<'a>(&'a self, task: &'a ProbedTask) -> BoxStream<'a, ProbeOutcome> {
-        let outcomes = futures_util::stream::repeat_with(move || {
+        let outcomes = stream::repeat_with(move || {
             self.state().probe_outcomes.get(&task.id).cloned().unwrap_or(ProbeOutcome::Failed)
         });
         outcomes.boxed()
+    }
+
+    fn watch_listeners(&self, process: WatchedProcess) -> BoxStream<'static, ListeningSockets> {
+        let mut state = self.state();
+        let Some((delay, port)) = state.hooks.listener(process.task) else {
+            return stream::empty().boxed();
+        };
+
+        let now = tokio::time::Instant::now();
+        let listens_at = match state.listens_at.get(&process.task) {
+            Some(&(pid, at)) if pid == process.pid => at,
+            _ => now + delay,
+        };
+        state.listens_at.insert(process.task, (process.pid, listens_at));
+
+        let before = if now < listens_at { Some(ListeningSockets::new()) } else { None };
+        let after = stream::once(async move {
+            tokio::time::sleep_until(listens_at).await;
+            ListeningSockets::from([([0; 4], port).into()])
+        });
+        stream::iter(before).chain(after).chain(stream::pending()).boxed()
     }
 
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {

@@ -34,6 +34,7 @@ mod port_handover;
 mod process_exit;
 mod pull_failure;
 mod slot_volumes;
+mod sockets;
 mod task_error;
 mod throttle;
 mod volume_claims;
@@ -54,7 +55,12 @@ use futures_util::{
     stream::BoxStream,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, net::IpAddr, time::Duration};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 use swarm_protocol::{LogOptions, StartPriority, logs::KeptLog, proxy::RoutedTask};
 use swarm_types::{
     NodeDescription, NodeId, PortConfig, TaskId, Timestamp, access::PlainVolumes, hooks::StopHook,
@@ -74,6 +80,10 @@ pub trait Executor: Send + Sync + 'static {
     fn watch_process(&self, _container: &str, _pid: i64) -> Option<BoxFuture<'static, ()>> {
         None
     }
+
+    /// Streams the listening TCP sockets of a process: at once, and again when they may have
+    /// changed. The stream ends if the host cannot tell.
+    fn watch_listeners(&self, process: WatchedProcess) -> BoxStream<'static, ListeningSockets>;
 
     /// Replaces the list of the jobs whose completion must be recorded if the agent ends.
     fn watch_jobs(&self, _tasks: Vec<TaskId>) {}
@@ -397,6 +407,19 @@ pub enum ContainerEventKind {
     Health,
     Removed,
 }
+
+/// One run of a task's container, whose sockets the agent reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchedProcess {
+    pub task: TaskId,
+    pub container: ContainerId,
+    pub pid: i64,
+    pub is_sidecar: bool,
+    /// The task is not ready until it listens. Any other is read rarely, and only for some minutes.
+    pub is_awaited: bool,
+}
+
+pub type ListeningSockets = BTreeSet<SocketAddr>;
 
 /// One run of a task's container, with the probe of its service.
 #[derive(Debug, Clone, PartialEq, Eq)]

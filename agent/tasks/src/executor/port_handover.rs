@@ -1,10 +1,11 @@
 //! Stops a sidecar without failing the requests for its ports, also if no other task could take
 //! them.
 
-#![expect(clippy::disallowed_methods, reason = "these files are the kernel's")]
-
-use super::{ContainerId, ExecutorError, ExecutorFuture};
-use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
+use super::{
+    ContainerId, ExecutorError, ExecutorFuture,
+    sockets::{list_processes, list_socket_inodes},
+};
+use std::time::Duration;
 use swarm_dataplane::{Error, PortHold};
 use swarm_host::blocking::run_blocking;
 use tokio::time::{Instant, sleep};
@@ -52,26 +53,4 @@ async fn drain_ports(container: ContainerId) -> Result<Option<PortHold>, Error> 
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Returns directories of `/proc`, and none for an engine on another host. It skips a process that
-/// ends during the search.
-fn list_processes(container: &ContainerId) -> Vec<PathBuf> {
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
-    all.filter(|process| {
-        fs::read_to_string(process.join("cgroup"))
-            .is_ok_and(|groups| groups.contains(container.as_str()))
-    })
-    .collect()
-}
-
-fn list_socket_inodes(processes: &[PathBuf]) -> BTreeSet<u64> {
-    let descriptors =
-        processes.iter().flat_map(|process| fs::read_dir(process.join("fd"))).flatten().flatten();
-    let targets = descriptors.flat_map(|descriptor| fs::read_link(descriptor.path()));
-    targets
-        .filter_map(|target| {
-            target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-        })
-        .collect()
 }

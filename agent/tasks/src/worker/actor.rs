@@ -4,6 +4,7 @@
 //! An actor exits when its task is removed or the reconciler halts it. A halt never interrupts a
 //! create or a start, so the reconciler knows which containers exist.
 
+mod ports;
 mod pre_stop;
 mod reload;
 mod restart;
@@ -23,6 +24,7 @@ use crate::executor::{
     option_quotes::{mark_exit, mark_start},
     task_files,
 };
+use ports::PortWatch;
 use pre_stop::HookProgress;
 use restart::RestartTimers;
 use std::{collections::BTreeMap, sync::Arc};
@@ -31,6 +33,7 @@ use swarm_protocol::{AssignedHooks, AssignedTask, PayloadCache, SharedSpec};
 use swarm_types::{
     Backoff, CheckState, NodeId, RegistryAuth, SpecId, TaskId, TaskState, Timestamp,
     limits::truncate_status_text,
+    readiness::PortRule,
     restart::{RestartPermit, RestartRules},
 };
 use tokio::{
@@ -56,6 +59,7 @@ pub(super) struct Directive {
     /// False while a container that must stop first may still run.
     pub(super) may_start: bool,
     pub(super) keeps_unhealthy: bool,
+    pub(super) port_rule: Option<Arc<PortRule>>,
     pub(super) restart: Option<RestartPermit>,
     pub(super) pre_stop: Option<Arc<AssignedHooks>>,
     /// The task has ended, and its successor waits on this node for the restart delay.
@@ -157,18 +161,19 @@ impl Actor {
             restart: RestartTimers::default(),
             recovery: RecoveryDelay::default(),
         };
+        let mut port_watch = None;
 
         loop {
-            let directive = self.directives.borrow_and_update().clone();
+            let mut directive = self.directives.borrow_and_update().clone();
             if directive.halt || self.directives.has_changed().is_err() {
                 return;
             }
 
             if let Some((task, spec)) = &mut self.template {
-                if let Some(assigned) = directive.spec {
+                if let Some(assigned) = directive.spec.take() {
                     *spec = assigned;
                 }
-                if let Some(volumes) = directive.volumes {
+                if let Some(volumes) = directive.volumes.take() {
                     (task.awaits_volumes, task.existing_volumes) = volumes;
                 }
             }
@@ -190,6 +195,7 @@ impl Actor {
             if let Some(running) = self.observed.running() {
                 progress.recovery.observe(running.health, Instant::now());
             }
+            self.update_port_watch(&directive, &mut port_watch).await;
             progress.restart.observe(&self.observed);
             let has_manager = *self.context.has_manager_rx.borrow_and_update();
             let mut restart = None;
@@ -218,7 +224,7 @@ impl Actor {
                 Action::Wait if self.is_reload_due(&progress) => self.reload(&mut progress).await,
                 Action::Wait => {
                     self.sync_restart_files(&mut progress).await;
-                    self.wait_for_change(has_assignment).await;
+                    self.wait_for_change(has_assignment, &mut port_watch).await;
                 }
                 Action::Forget => {
                     self.remove_files().await;
@@ -713,11 +719,14 @@ impl Actor {
         }
     }
 
-    async fn wait_for_change(&mut self, had_assignment: bool) {
+    async fn wait_for_change(&mut self, had_assignment: bool, port_watch: &mut Option<PortWatch>) {
         let follows_payloads = !had_assignment || self.needs_restart_files();
         tokio::select! {
             _ = self.context.payloads.changed(), if follows_payloads => {}
             _ = self.directives.changed() => {}
+            sockets = PortWatch::read_next(port_watch) => {
+                self.judge_sockets(sockets, port_watch).await;
+            }
         }
     }
 

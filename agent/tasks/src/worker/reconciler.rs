@@ -424,6 +424,7 @@ impl Reconciler {
                     directive.spec = self.view.specs.get(&task.spec).cloned();
                     directive.volumes = Some((task.awaits_volumes, task.existing_volumes.clone()));
                     directive.keeps_unhealthy = task.keeps_unhealthy;
+                    directive.port_rule.clone_from(&task.port_rule);
                     directive.restart.clone_from(&task.restart);
                     directive.pre_stop.clone_from(&task.pre_stop);
                 });
@@ -680,7 +681,7 @@ impl Reconciler {
 
             let matches_record = match entry.record.status.state {
                 TaskState::Running if entry.record.is_between_runs() => false,
-                TaskState::Running if entry.record.status.is_unhealthy() => false,
+                TaskState::Running if entry.record.status.is_unready() => false,
                 TaskState::Running => container.running && !container.unhealthy,
                 TaskState::Starting => false, // A health event may have been lost.
                 state if state.is_terminal() => !container.running,

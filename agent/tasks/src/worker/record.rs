@@ -12,6 +12,7 @@ use swarm_types::{
     CheckState, ContainerStatus, NodeId, PortProtocol, PortStatus, TaskCause, TaskId, TaskRestarts,
     TaskState, TaskStatus, Timestamp,
     host_access::held_devices,
+    readiness::Listening,
     restart::{RestartPermit, RestartRules, RunEnd},
 };
 
@@ -151,8 +152,7 @@ impl TaskRecord {
         running: &RunningStatus,
         now: Timestamp,
     ) {
-        // The leader orders these reports by their times, also after the clock was set back.
-        self.status.timestamp = now.max(self.status.timestamp.after(Duration::from_nanos(1)));
+        self.advance_timestamp(now);
         self.status.check = check;
 
         let health_output = running.health_output.trim().to_owned();
@@ -163,6 +163,17 @@ impl TaskRecord {
         if let Some(container) = &mut self.status.container_status {
             container.healthy = running.health == Health::Healthy;
         }
+    }
+
+    pub(crate) fn set_listening(&mut self, listening: Option<Listening>, now: Timestamp) {
+        self.advance_timestamp(now);
+        self.status.listening = listening.map(Box::new);
+    }
+
+    /// The leader orders the reports of the health by their times, also after the clock was set
+    /// back.
+    fn advance_timestamp(&mut self, now: Timestamp) {
+        self.status.timestamp = now.max(self.status.timestamp.after(Duration::from_nanos(1)));
     }
 
     /// Records that the container has run again after this agent saw it end. Returns `false` for

@@ -7,7 +7,7 @@ use super::{
     restart::{RestartInput, RestartStep, plan_restart},
 };
 use crate::executor::{Container, ExitStatus, Health, Phase, RunningStatus, StopOrigin, TaskError};
-use swarm_types::{CauseKind, CheckState, TaskState};
+use swarm_types::{CauseKind, CheckState, TaskState, TaskStatus};
 
 /// The desired state of a task, reduced to the cases that a node distinguishes. It only goes
 /// forward.
@@ -172,12 +172,16 @@ fn plan_check_report(record: &TaskRecord, input: &StepInput<'_>) -> Option<Actio
         return None;
     }
 
-    let reported_pid = status.container_status.as_ref().map(|container| container.pid);
-    let is_new_process = status.state == TaskState::Starting
-        || status.is_restarting()
-        || reported_pid != Some(running.pid);
-    let check = judge_check(status.check, running.health, is_new_process);
+    let check = judge_check(status.check, running.health, is_new_process(status, running));
     if check == status.check { None } else { Some(Action::ReportCheck(check)) }
+}
+
+/// Whether the status has yet to say that this process runs.
+pub(super) fn is_new_process(status: &TaskStatus, running: &RunningStatus) -> bool {
+    let reported_pid = status.container_status.as_ref().map(|container| container.pid);
+    status.state == TaskState::Starting
+        || status.is_restarting()
+        || reported_pid != Some(running.pid)
 }
 
 /// The container of a task that has ended is stopped. The one exception serves backup tools, which

@@ -89,6 +89,7 @@ impl TaskEntry {
             reported_exit_code: None,
             may_start: false,
             keeps_unhealthy: template.as_ref().is_some_and(|(task, _)| task.keeps_unhealthy),
+            port_rule: template.as_ref().and_then(|(task, _)| task.port_rule.clone()),
             restart: template.as_ref().and_then(|(task, _)| task.restart.clone()),
             pre_stop: template.as_ref().and_then(|(task, _)| task.pre_stop.clone()),
             is_tolerated: false,
@@ -154,7 +155,9 @@ impl TaskEntry {
             return None;
         }
 
-        self.recorded_check.filter(|recorded| recorded.state != status.check)
+        self.recorded_check.filter(|recorded| {
+            recorded.state != status.check || recorded.lacks_port != status.lacks_port()
+        })
     }
 
     /// Must follow each change of the task's assignment or status. Returns whether the managers

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 mod copies;
 mod kept_health;
 mod losses;
+mod ports;
 mod pre_stop;
 mod predecessors;
 mod restarts;
@@ -33,6 +34,7 @@ type FakeEngine = fake::FakeEngine<OperationLog>;
 struct OperationLog {
     operations: Vec<String>,
     allows_restarts: bool,
+    listener: Option<(Duration, u16)>,
 }
 
 impl Hooks for OperationLog {
@@ -48,6 +50,10 @@ impl Hooks for OperationLog {
             "the worker started a container twice"
         );
         None
+    }
+
+    fn listener(&self, _task: TaskId) -> Option<(Duration, u16)> {
+        self.listener
     }
 
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {

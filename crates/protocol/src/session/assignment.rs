@@ -163,6 +163,7 @@ mod tests {
             is_job: false,
             awaits_healthy_primary: false,
             keeps_unhealthy: false,
+            port_rule: None,
             recorded_check: None,
             restart: None,
             probe: None,

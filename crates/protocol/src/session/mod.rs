@@ -445,6 +445,9 @@ pub struct AssignedTask {
     /// A failed health check is reported, and stops nothing.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub keeps_unhealthy: bool,
+    /// Without a rule, a task without a health check is ready as soon as it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port_rule: Option<Arc<swarm_types::readiness::PortRule>>,
     /// Set for a running task whose health the agent reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_check: Option<RecordedCheck>,
@@ -464,6 +467,8 @@ pub struct AssignedTask {
 pub struct RecordedCheck {
     /// `None` while the check passes.
     pub state: Option<CheckState>,
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub lacks_port: bool,
     /// The time of the status, by the clock that the agent had then.
     pub reported_at: Timestamp,
 }

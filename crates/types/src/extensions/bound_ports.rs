@@ -90,10 +90,15 @@ impl ServiceSpec {
 }
 
 impl SharedSpec {
+    /// Like [`ServiceSpec::claimed_ports`].
+    pub fn claimed_ports(&self) -> impl Iterator<Item = PortConfig> {
+        claimed_ports(self.endpoint.as_ref(), &self.service_labels)
+    }
+
     /// Returns the fixed numbers that a task needs for itself on its node.
     #[must_use]
     pub fn claimed_host_ports(&self) -> Vec<(PortProtocol, u32)> {
-        let ports = claimed_ports(self.endpoint.as_ref(), &self.service_labels);
+        let ports = self.claimed_ports();
         let fixed =
             ports.filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
         fixed.map(|port| (port.protocol, port.published_port)).collect()

@@ -14,6 +14,7 @@ pub mod host_access;
 pub mod members;
 pub mod placement;
 pub(crate) mod port_handover;
+pub mod readiness;
 pub mod restart;
 pub mod schedule;
 pub mod sidecar;
@@ -310,6 +311,18 @@ const LABELS: &[Label] = &[
         parse: |extensions, value| {
             members::Quorum::parse(value).map(|quorum| extensions.members.quorum = Some(quorum))
         },
+    },
+    Label {
+        name: readiness::IGNORE_PORTS_LABEL,
+        since: Release::V0_4,
+        expected: "ports such as 81,9000, or all",
+        parse: |_, value| readiness::IgnoredPorts::parse(value).map(drop),
+    },
+    Label {
+        name: readiness::READY_TIMEOUT_LABEL,
+        since: Release::V0_4,
+        expected: "a duration above 0 and up to 24h, such as 30m",
+        parse: |_, value| readiness::parse_timeout(value).map(drop),
     },
     Label {
         name: hooks::PRE_STOP_LABEL,

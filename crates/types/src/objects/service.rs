@@ -199,6 +199,16 @@ pub struct ServiceStatus {
     pub desired_tasks: u64,
     /// Counts only the current iteration of a job.
     pub completed_tasks: u64,
+    /// Those of the running tasks that do not listen yet. Docker does not have this field.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub unready_tasks: u64,
+}
+
+impl ServiceStatus {
+    #[must_use]
+    pub fn ready_tasks(&self) -> u64 {
+        self.running_tasks.saturating_sub(self.unready_tasks)
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 
 use crate::{
     GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskCause, TaskId, TaskSpec, Timestamp,
-    Version, is_default, limits::truncate_status_text, text_enum::text_enum,
+    Version, is_default, limits::truncate_status_text, readiness::Listening, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -159,6 +159,10 @@ pub struct TaskStatus {
     /// the stored state `running` from its start. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckState>,
+    /// `None` for a task with a health check, and for one that neither listens nor has to. The API
+    /// shows it only while a port is missing. Docker does not have this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listening: Option<Box<Listening>>,
 }
 
 /// The role of a member in a service with `swarm.primary`.
@@ -214,7 +218,8 @@ pub struct TaskRestarts {
 impl TaskStatus {
     /// Returns the status without what only the managers read. Docker's clients know no restart in
     /// place, so a restarting task is `starting`, and has the error of its crash. An unhealthy task
-    /// is `starting` too, so that these clients neither count it nor send it requests.
+    /// is `starting` too, so that these clients neither count it nor send it requests. A task that
+    /// does not listen yet is `running`, as in Docker.
     #[must_use]
     pub fn to_api(&self) -> Self {
         let mut status = self.clone();
@@ -227,7 +232,11 @@ impl TaskStatus {
             container.healthy &= !self.is_restarting();
         }
 
-        status.state = self.current_state();
+        status.listening = None;
+        status.state = status.current_state();
+        if self.awaits_port() {
+            status.listening.clone_from(&self.listening);
+        }
         status.hide_cause_kinds();
         if let Some(crash) = self.unhealed_crash()
             && status.err.is_empty()
@@ -248,28 +257,43 @@ impl TaskStatus {
             && self.restarts.as_ref().is_some_and(|restarts| restarts.in_progress)
     }
 
-    /// Whether the task is kept, and its health check fails or has not passed yet.
+    /// Whether the container runs, and the task is not ready: it does not listen yet, or it is kept
+    /// and its health check fails or has not passed yet.
     #[must_use]
-    pub fn is_unhealthy(&self) -> bool {
-        self.check.is_some() && !self.state.is_terminal() && !self.is_restarting()
+    pub fn is_unready(&self) -> bool {
+        (self.check.is_some() || self.lacks_port())
+            && !self.state.is_terminal()
+            && !self.is_restarting()
+    }
+
+    /// Whether the last report of the sockets lacks a port, whatever the task has done since.
+    #[must_use]
+    pub fn lacks_port(&self) -> bool {
+        self.listening.as_ref().is_some_and(|listening| !listening.is_ready())
+    }
+
+    /// Whether the container runs, and does not listen yet on a port that the task needs.
+    #[must_use]
+    pub fn awaits_port(&self) -> bool {
+        self.is_unready() && self.lacks_port()
     }
 
     /// Whether the task is kept, and its health check has used up its retries.
     #[must_use]
     pub fn is_failing_check(&self) -> bool {
-        self.is_unhealthy() && self.check == Some(CheckState::Failing)
+        self.is_unready() && self.check == Some(CheckState::Failing)
     }
 
-    /// Whether the task runs or is unhealthy, and its process has not exited.
+    /// Whether the task runs or is unready, and its process has not exited.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        (self.current_state() == TaskState::Running || self.is_unhealthy()) && !self.has_exited()
+        (self.current_state() == TaskState::Running || self.is_unready()) && !self.has_exited()
     }
 
-    /// Returns the state, but `starting` while the container restarts or is unhealthy.
+    /// Returns the state, but `starting` while the container restarts or is unready.
     #[must_use]
     pub fn current_state(&self) -> TaskState {
-        if self.is_restarting() || self.is_unhealthy() {
+        if self.is_restarting() || self.is_unready() {
             self.state.min(TaskState::Starting)
         } else {
             self.state

@@ -23,7 +23,8 @@ use swarm_types::{ServiceId, TaskState};
 pub enum ServiceGap {
     /// A node starts a container again in place.
     Restart,
-    /// A planned replacement has no node for its successor, or a successor has failed.
+    /// A planned replacement has no node for its successor, or a successor has failed or does not
+    /// listen yet.
     Stalled,
     /// A planned replacement or a reboot is under way.
     Planned,
@@ -88,6 +89,11 @@ fn judge_successor(
         return if is_marked { Some(ServiceGap::Stalled) } else { None };
     }
 
+    // The program may never open its port.
+    if task.awaits_port() {
+        return Some(ServiceGap::Stalled);
+    }
+
     let awaits_former =
         former.is_some_and(|former| is_on_node(former) || is_on_rebooting_node(state, former));
     if is_on_node(task) || awaits_former || awaits_data(state, task) {
@@ -107,7 +113,7 @@ fn is_on_rebooting_node(state: &State, task: &Task) -> bool {
 }
 
 /// Includes a task that has failed to start, until the planner has decided what follows it. Also
-/// includes a kept task until its health check has a result, because it may not listen yet.
+/// includes a task that does not listen yet, and a kept one until its health check has a result.
 fn is_new(task: &Task) -> bool {
     let awaits_check = task.awaits_first_pass() && !task.is_failing_check();
     is_desired(task)

@@ -125,7 +125,8 @@ fn is_overtaken(reported: &TaskStatus, stored: &TaskStatus) -> bool {
     let position = |status: &TaskStatus| (status.restart_count(), !status.is_restarting());
 
     // The agent dates each change of the health after the stored status, which its assignment has.
-    if position(reported) == position(stored) && reported.check != stored.check {
+    let has_other_health = reported.check != stored.check || reported.listening != stored.listening;
+    if position(reported) == position(stored) && has_other_health {
         return reported.timestamp < stored.timestamp && !reported.has_exited();
     }
 
@@ -163,6 +164,10 @@ pub fn bounded_status(mut status: TaskStatus, state: &State, task: &Task) -> Tas
     // A primary that still waits for its sidecars is no fallback.
     if status.state != TaskState::Running {
         status.check = None;
+        status.listening = None;
+    }
+    if let Some(listening) = &mut status.listening {
+        listening.truncate();
     }
 
     status.edit_cause(drop_planner_facts);

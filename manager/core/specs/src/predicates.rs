@@ -86,7 +86,7 @@ pub fn awaits_first_run(task: &Task) -> bool {
     is_live(task) && is_before_first_run(task) && !task.has_crashed()
 }
 
-/// A kept task has the state `running` before its first health check passes.
+/// A task may have the state `running` before it listens, or before its first health check passes.
 pub fn is_before_first_run(task: &Task) -> bool {
     task.status.state < TaskState::Running || task.awaits_first_pass()
 }

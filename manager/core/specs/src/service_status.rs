@@ -10,12 +10,17 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
 
     // Only the current iteration of a job counts.
     let iteration = service.job.map(|job| job.job_iteration);
-    for (TaskClass { observed, desired, .. }, count) in
+    for (TaskClass { observed, desired, awaits_port, .. }, count) in
         state.task_counts(service.id).filter(|(class, _)| class.job_iteration == iteration)
     {
         let should_run = matches!(desired, TaskState::Running | TaskState::Complete);
         if observed == TaskState::Running && should_run {
             status.running_tasks += count;
+        }
+        // Docker's clients count a task that does not listen yet.
+        if awaits_port && should_run {
+            status.running_tasks += count;
+            status.unready_tasks += count;
         }
         if observed == TaskState::Complete && desired == TaskState::Complete {
             status.completed_tasks += count;

@@ -16,6 +16,7 @@ pub struct TaskClass {
     pub desired: TaskState,
     pub is_in_service: bool,
     pub is_fallback: bool,
+    pub awaits_port: bool,
 }
 
 impl TaskClass {
@@ -27,6 +28,7 @@ impl TaskClass {
             desired: task.effective_desired_state(),
             is_in_service: task.is_in_service(),
             is_fallback: task.is_fallback(),
+            awaits_port: task.awaits_port(),
         }
     }
 }

@@ -274,6 +274,7 @@ pub(crate) struct NetworkCursor {
     pub(crate) until: u64,
     /// The part of the [`ProxyTable`] that the node has.
     pub(crate) proxy: ProxyConfig,
+    pub(crate) routed_ports: super::proxy_table::RoutedPorts,
     hosts: HostTable,
     pub(crate) claims: Arc<[ClaimedCopy]>,
 }
@@ -435,6 +436,7 @@ impl Journal {
         }
 
         self.add_changes(state, node, &cursor, &mut delta);
+        cursor.routed_ports = Arc::clone(&self.tables.proxy.ports);
         for index in cursor.networks.values_mut().chain([&mut cursor.data_paths]) {
             *index = self.until.max(*index);
         }

@@ -43,9 +43,11 @@ pub(crate) struct ProxyTable {
     config: ProxyConfig,
     routes: Arc<[Route]>,
     web_ui: Option<Arc<(String, ManagerPorts)>>,
-    /// The routed ports of each service.
-    ports: Arc<BTreeMap<ServiceId, BTreeSet<u16>>>,
+    pub(super) ports: RoutedPorts,
 }
+
+/// The ports of each service to which a route leads.
+pub(crate) type RoutedPorts = Arc<BTreeMap<ServiceId, BTreeSet<u16>>>;
 
 impl ProxyTable {
     /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty

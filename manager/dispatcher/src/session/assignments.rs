@@ -8,7 +8,7 @@ use crate::{
     networks::{
         self,
         change_journal::{Journal, NetworkCursor, NetworkUpdate},
-        proxy_table::PROXY_NETWORK,
+        proxy_table::{PROXY_NETWORK, RoutedPorts},
     },
     restrictions::task_restriction,
 };
@@ -27,6 +27,7 @@ use swarm_types::{
     anonymous_volumes::SlotVolumes,
     hooks::{PRE_STOP_LABEL, read_stop_hooks},
     members::{PRIMARY_LABEL, UnhealthyPolicy},
+    readiness::PortRule,
     restart::RestartPermit,
 };
 
@@ -70,6 +71,7 @@ struct SentTask {
     has_ended: bool,
     slot_volumes: Option<Box<SlotVolumes>>,
     keeps_unhealthy: bool,
+    port_rule: Option<Arc<PortRule>>,
     recorded_check: Option<RecordedCheck>,
     restriction: Option<Arc<Restriction>>,
     restart: Option<RestartPermit>,
@@ -85,6 +87,7 @@ impl SentTask {
             has_ended: task.recorded_state.is_terminal(),
             slot_volumes: task.slot_volumes.clone(),
             keeps_unhealthy: task.keeps_unhealthy,
+            port_rule: task.port_rule.clone(),
             recorded_check: task.recorded_check,
             restriction: task.restriction.clone(),
             restart: task.restart.clone(),
@@ -195,7 +198,7 @@ impl SentAssignments {
         let mut desired: BTreeMap<TaskId, AssignedTask> = state
             .tasks_of_node(node_id)
             .filter(|t| t.status.state >= TaskState::Assigned && runs_container(state, t))
-            .map(|t| (t.id, assigned(state, t, self.tasks.get(&t.id))))
+            .map(|t| (t.id, assigned(state, t, self.tasks.get(&t.id), &update.cursor.routed_ports)))
             .collect();
         self.withhold_shutdowns(state, &update.cursor, &mut desired);
 
@@ -441,7 +444,12 @@ fn same_config(old: &NodeConfig, new: &NodeConfig) -> bool {
         && *task_defaults == new.task_defaults
 }
 
-fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask {
+fn assigned(
+    state: &State,
+    task: &Task,
+    sent: Option<&SentTask>,
+    routed_ports: &RoutedPorts,
+) -> AssignedTask {
     AssignedTask {
         id: task.id,
         spec: task.spec,
@@ -467,6 +475,7 @@ fn assigned(state: &State, task: &Task, sent: Option<&SentTask>) -> AssignedTask
         is_job: task.job_iteration.is_some(),
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
         keeps_unhealthy: keeps_unhealthy(state, task),
+        port_rule: assigned_port_rule(state, task, sent, routed_ports),
         recorded_check: recorded_check(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
         probe: assigned_probe(state, task),
@@ -479,15 +488,40 @@ fn keeps_unhealthy(state: &State, task: &Task) -> bool {
     state.task_owner_labels(task).map(UnhealthyPolicy::from_labels) == Some(UnhealthyPolicy::Keep)
 }
 
+/// An outdated task keeps its rule. An update that adds a route together with its port would
+/// otherwise leave all requests to its first new task.
+fn assigned_port_rule(
+    state: &State,
+    task: &Task,
+    sent: Option<&SentTask>,
+    routed_ports: &RoutedPorts,
+) -> Option<Arc<PortRule>> {
+    let no_ports = BTreeSet::new();
+    let routed = routed_ports.get(&task.service_id?).unwrap_or(&no_ports);
+    let rule = swarm_specs::port_rule(state, task, routed)?;
+
+    match sent.and_then(|sent| sent.port_rule.as_ref()) {
+        Some(sent) if **sent == rule => Some(Arc::clone(sent)),
+        Some(sent) if sent.routed != rule.routed && !swarm_specs::has_current_spec(state, task) => {
+            Some(Arc::clone(sent))
+        }
+        _ => Some(Arc::new(rule)),
+    }
+}
+
 fn recorded_check(state: &State, task: &Task) -> Option<RecordedCheck> {
     let status = &task.status;
     // A task that has lost the label still reports its recovery.
-    let is_followed = keeps_unhealthy(state, task) || status.check.is_some();
+    let is_followed = keeps_unhealthy(state, task) || status.check.is_some() || status.lacks_port();
     if status.state != TaskState::Running || !is_followed {
         return None;
     }
 
-    Some(RecordedCheck { state: status.check, reported_at: status.timestamp })
+    Some(RecordedCheck {
+        state: status.check,
+        lacks_port: status.lacks_port(),
+        reported_at: status.timestamp,
+    })
 }
 
 fn assigned_probe(state: &State, task: &Task) -> Option<Box<AssignedProbe>> {

@@ -65,7 +65,7 @@ fn find_by_name<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     in_slot.max_by_key(|task| {
         (
             task.is_observed_running(),
-            task.is_unhealthy(),
+            task.is_unready(),
             task.status.state >= TaskState::Starting,
             task.created_at,
         )

@@ -436,6 +436,13 @@ impl Executor for DockerExecutor {
             .ok()
     }
 
+    fn watch_listeners(
+        &self,
+        process: super::WatchedProcess,
+    ) -> BoxStream<'static, super::ListeningSockets> {
+        super::sockets::watch_listeners(process)
+    }
+
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
         Box::pin(self.driver.verify(&self.engine, force))
     }

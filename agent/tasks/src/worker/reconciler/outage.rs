@@ -46,7 +46,7 @@ impl Reconciler {
             if entry.is_withdrawn() {
                 return Some(false);
             }
-            if record.status.is_unhealthy() && record.status.is_up() {
+            if record.status.is_unready() && record.status.is_up() {
                 return None;
             }
             Some(record.status.state == TaskState::Running && !record.is_between_runs())
@@ -61,7 +61,7 @@ impl Reconciler {
     }
 }
 
-/// `serves` returns `None` for the task of another node, and for a kept one that is unhealthy. That
+/// `serves` returns `None` for the task of another node, and for one that is unready. That
 /// task may not work, so it gets connections only if its service has no other.
 fn readmit_restarted_tasks(
     view: &NetworkView,

@@ -53,7 +53,11 @@ async fn a_recovery_is_dated_after_a_stored_report_from_the_future() {
         let assigned = AssignedTask {
             keeps_unhealthy: true,
             recorded_state: TaskState::Running,
-            recorded_check: Some(RecordedCheck { state: Some(Pending), reported_at }),
+            recorded_check: Some(RecordedCheck {
+                state: Some(Pending),
+                lacks_port: false,
+                reported_at,
+            }),
             ..task(1)
         };
         fixture.assign(&[assigned]).await;

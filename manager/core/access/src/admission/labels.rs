@@ -15,6 +15,7 @@ use swarm_types::{
     host_access::HostOption,
     members::{QUORUM_LABEL, UNHEALTHY_LABEL},
     placement::{NEVER_WITH_LABEL, WITH_LABEL},
+    readiness::{IGNORE_PORTS_LABEL, READY_TIMEOUT_LABEL},
     restart::{NODE_WAIT_LABEL, RESTART_LABEL},
     sidecar::{SIDECAR_LABEL, SIDECAR_NAMESPACES_LABEL, SIDECAR_VOLUMES_LABEL},
     volumes::{STICKY_LABEL, TIED_LABEL, WRITERS_LABEL},
@@ -94,6 +95,7 @@ pub(super) fn check_labels(checker: &mut Checker<'_>, owner: LabelOwner, labels:
                 LabelOwner::Service,
             ) => {}
             (PIN_LABEL | RELOAD_LABEL, LabelOwner::Service) => {}
+            (IGNORE_PORTS_LABEL | READY_TIMEOUT_LABEL, LabelOwner::Service) => {}
             (CANARY_LABEL | CANARY_AUTO_LABEL | CANARY_SHARE_LABEL, LabelOwner::Service) => {}
             // A sidecar joins only a service of its stack, and `check_sidecar_group` checks that
             // service.

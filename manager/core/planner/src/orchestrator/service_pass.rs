@@ -222,6 +222,9 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
         task.inherit_late_failures(self.tasks(key).iter().map(|other| &**other));
+        if self.has_listened(key) {
+            task.follow_listener();
+        }
 
         if task.is_part_of_update()
             && let Some(rollout) = &self.service().rollout
@@ -239,6 +242,20 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         }
 
         self.planning.create(self.id, key, task);
+    }
+
+    /// Whether the predecessor of the slot's next task has listened. An earlier run of the desired
+    /// spec says more, so that a rollback can return to a program that does not listen.
+    fn has_listened(&self, key: SlotKey) -> bool {
+        let tasks = self.tasks(key);
+        if !tasks.iter().any(|task| task.has_listened()) {
+            return false;
+        }
+
+        let has_run_spec =
+            |task: &Task| task.first_available_at().is_some() && !self.is_outdated(task);
+        let predecessor = tasks.iter().rfind(|task| has_run_spec(task)).or(tasks.last());
+        predecessor.is_some_and(|task| task.has_listened())
     }
 
     /// Whether the node exists and is not down.

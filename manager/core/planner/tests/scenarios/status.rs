@@ -7,7 +7,7 @@ use swarm_state::{Change, Object};
 use swarm_types::{ServiceStatus, TaskState};
 
 fn counts(world: &World, service: &str) -> (u64, u64) {
-    let ServiceStatus { running_tasks, desired_tasks, completed_tasks } =
+    let ServiceStatus { running_tasks, desired_tasks, completed_tasks, .. } =
         service_status(&world.state, world.get(service));
     assert_eq!(completed_tasks, 0);
     (running_tasks, desired_tasks)

@@ -111,7 +111,10 @@ pub struct Task {
     /// Another task has been the primary since the node of this one went down.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub(crate) has_stale_claim: bool,
-    /// `None` unless the task has been unhealthy. `task_health.rs` has its questions.
+    /// Read it with [`Task::has_listened`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_listened: bool,
+    /// `None` unless the task has been unready. `task_health.rs` has its questions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) health_times: Option<Box<HealthTimes>>,
     #[serde(default, skip_serializing_if = "ThinVec::is_empty")]
@@ -205,6 +208,7 @@ impl Task {
             image_volume_home: None,
             claim_rank: 0,
             has_stale_claim: false,
+            has_listened: false,
             health_times: None,
             generic_resources: ThinVec::new(),
             job_iteration: None,

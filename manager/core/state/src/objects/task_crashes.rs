@@ -93,14 +93,14 @@ impl Task {
         let earlier = std::mem::replace(&mut self.status, status);
         self.updated_at = now;
         self.confirm_status();
-        self.record_health(earlier.check, now);
+        self.record_health(&earlier, now);
 
         // The report of the first run may have been replaced by that of its crash.
         if self.status.state == TaskState::Running {
             self.running_since.get_or_insert(now);
         }
 
-        if (self.is_running() || self.is_unhealthy())
+        if (self.is_running() || self.is_unready())
             && let Some(times) = &mut self.crash_times
         {
             times.resumed_at.get_or_insert(now);

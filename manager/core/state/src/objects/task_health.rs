@@ -1,24 +1,25 @@
-//! Decides whether a task is *available*, and what a failed health check means for a *kept* task:
-//! one with `swarm.unhealthy=keep`.
+//! Decides whether a task is *available*, and what it means that one is *unready*. That is a task
+//! without a health check that does not listen yet, or a *kept* task, which has
+//! `swarm.unhealthy=keep`, whose check does not pass.
 //!
 //! For example, `etcd.1` passes its check only once it has reached `etcd.2`. Its stored state is
-//! `running` from its start, because it has a container with data and ports. Until the check passes
-//! it is *unhealthy*:
+//! `running` from its start, because it has a container with data and ports. While it is unready:
 //!
 //! - It is not available, and [`Task::is_running`] is false, as during a restart in place.
 //! - It is a *fallback*: it gets connections only while no task of its service is in service.
 //! - If its check fails for [`UNHEALTHY_GRACE`], that fails each verdict and becomes a problem.
-//!   A first start on new data has the timeout of a deployment instead.
+//!   A first start on new data has the timeout of a deployment instead. A missing port has no
+//!   such grace, and only the timeout of the start ends the wait for it.
 
 use super::task::Task;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use swarm_types::{CheckState, Timestamp};
+use swarm_types::{TaskStatus, Timestamp};
 
 /// Covers an election, or a first start that outlasts the retries of the check.
 pub const UNHEALTHY_GRACE: Duration = Duration::from_secs(60);
 
-/// The times at which the leader learned of a kept task's health, by its own clock.
+/// The times at which the leader learned whether the task is ready, by its own clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HealthTimes {
     first_passed_at: Option<Timestamp>,
@@ -27,7 +28,7 @@ pub(super) struct HealthTimes {
 
 impl Task {
     /// Whether the task counts as a working replica: it is desired and not absent, its process
-    /// runs, and it passes its health check if it has one.
+    /// runs, and it is not unready.
     #[must_use]
     pub fn is_available(&self) -> bool {
         self.is_running()
@@ -55,10 +56,35 @@ impl Task {
         }
     }
 
-    /// Whether the task is kept, and its health check fails or has not passed yet.
     #[must_use]
-    pub fn is_unhealthy(&self) -> bool {
-        self.status.is_unhealthy()
+    pub fn is_unready(&self) -> bool {
+        self.status.is_unready()
+    }
+
+    /// Whether the node reports that the container runs, and does not listen yet.
+    #[must_use]
+    pub fn awaits_port(&self) -> bool {
+        self.status.awaits_port() && !self.is_unreported()
+    }
+
+    /// Returns the start of the wait for a port, or `None` without such a wait.
+    #[must_use]
+    pub fn awaits_port_since(&self) -> Option<Timestamp> {
+        if !self.awaits_port() {
+            return None;
+        }
+
+        self.up_since().max(self.health_times.as_ref().map(|times| times.changed_at))
+    }
+
+    /// Whether the task has listened on a port. Until it is ready, its predecessor stands for it.
+    #[must_use]
+    pub fn has_listened(&self) -> bool {
+        self.has_listened
+    }
+
+    pub fn follow_listener(&mut self) {
+        self.has_listened = true;
     }
 
     /// Whether the task is kept, and its health check has used up its retries.
@@ -67,10 +93,10 @@ impl Task {
         self.status.is_failing_check()
     }
 
-    /// Whether the task is kept, and has never been healthy.
+    /// Whether the task is unready, and has never been ready.
     #[must_use]
     pub fn awaits_first_pass(&self) -> bool {
-        self.is_unhealthy() && self.first_available_at().is_none()
+        self.is_unready() && self.first_available_at().is_none()
     }
 
     /// Returns the time from which the failing check counts as a failure of the task, or `None` if
@@ -107,8 +133,13 @@ impl Task {
     }
 
     /// Must follow the change of the status, and precede that of `running_since`.
-    pub(super) fn record_health(&mut self, earlier: Option<CheckState>, now: Timestamp) {
-        if self.status.check != earlier {
+    pub(super) fn record_health(&mut self, earlier: &TaskStatus, now: Timestamp) {
+        if self.is_running() {
+            let listening = self.status.listening.as_ref();
+            self.has_listened = listening.is_some_and(|listening| !listening.open.is_empty());
+        }
+
+        if self.status.check != earlier.check || self.status.lacks_port() != earlier.lacks_port() {
             let first_passed_at = self.first_available_at();
             self.health_times = Some(Box::new(HealthTimes { first_passed_at, changed_at: now }));
         }

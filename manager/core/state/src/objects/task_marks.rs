@@ -355,10 +355,10 @@ impl Task {
         self.is_running() && self.may_take_connections()
     }
 
-    /// Whether only its health check keeps the task out of service.
+    /// Whether only its health check or a missing port keeps the task out of service.
     #[must_use]
     pub fn is_fallback(&self) -> bool {
-        self.is_unhealthy() && self.may_take_connections()
+        self.is_unready() && self.may_take_connections()
     }
 
     fn may_take_connections(&self) -> bool {

@@ -103,7 +103,7 @@ fn find_objection(view: &State, now: &State, stopped: &Task) -> Option<String> {
         return None;
     }
 
-    if task.is_unhealthy() {
+    if task.is_unready() {
         let is_requested = is_stop_requested(view, task);
         return if is_requested { None } else { Some("it has only failed its check".to_owned()) };
     }

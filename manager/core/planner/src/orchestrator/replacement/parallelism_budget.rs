@@ -188,7 +188,7 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
     let is_deliberate = if new.has_crashed() {
         // The slot is down because of the crash. Only a move goes on until the slot has run.
         new.is_part_of_move() && new.first_available_at().is_none()
-    } else if new.is_unhealthy() && !new.awaits_first_pass() {
+    } else if new.is_unready() && !new.awaits_first_pass() {
         // The replacement had succeeded before the check failed.
         false
     } else {

@@ -50,7 +50,7 @@ pub(super) fn run_database(world: &mut World) {
             if role.is_some() {
                 world.report_change(&task, |status| TaskStatus { claimed_role: None, ..status });
             }
-        } else if task.is_unhealthy() && !task.is_failing_check() {
+        } else if task.is_unready() && !task.is_failing_check() {
             world.report_change(&task, check_passing);
         } else if role != Some(MemberRole::Replica) {
             // A primary that is told to stop hands over in its hook.

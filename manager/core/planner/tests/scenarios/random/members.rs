@@ -23,7 +23,7 @@ pub(super) fn check_pass(before: &State, after: &State) -> Result<(), String> {
     let pass = MemberPass { before, after, service };
 
     for task in before.tasks_of_service(service.id) {
-        if task.is_unhealthy() && pass.stops(task) {
+        if task.is_unready() && pass.stops(task) {
             pass.check_unhealthy_stop(task)?;
         }
         if pass.takes_healthy_member(task) {
@@ -103,7 +103,7 @@ impl MemberPass<'_> {
             }
 
             let is_due = is_updating && self.stops(task) && !is_up_to_date(self.after, other);
-            other.is_unhealthy() || other.is_available() && is_due
+            other.is_unready() || other.is_available() && is_due
         });
 
         match awaited {

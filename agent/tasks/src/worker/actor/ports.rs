@@ -1,0 +1,137 @@
+//! Reports whether a task without a health check listens on its ports.
+//!
+//! For example, `web.1` has a route to port 80, and opens it 2 s after its start. Its first report
+//! as `running` says that the port is missing, and a second one follows when it opens.
+//!
+//! The agent judges each new process, and a running one if its routes change. So a task that has
+//! run since before the agent started keeps its verdict. The agent reads such a task only to learn
+//! whether it listens at all, which its successor then has to do.
+
+use super::{Actor, Directive, now};
+use crate::{
+    executor::{Health, ListeningSockets, WatchedProcess},
+    worker::step::{TaskGoal, is_new_process},
+};
+use futures_util::{StreamExt as _, stream::BoxStream};
+use std::sync::Arc;
+use swarm_types::{
+    TaskState,
+    readiness::{Listening, PortRule},
+};
+
+/// What the actor remembers of the process that it has last judged.
+pub(super) struct PortWatch {
+    pid: i64,
+    assigned: Arc<PortRule>,
+    /// The assigned rule, or none for a task that keeps its verdict.
+    applied: Arc<PortRule>,
+    /// `None` once the task listens as it should.
+    reads: Option<BoxStream<'static, ListeningSockets>>,
+}
+
+impl PortWatch {
+    /// Returns `None` if the sockets cannot be read. It never returns without a reason to read
+    /// them, and is cancel-safe.
+    pub(super) async fn read_next(watch: &mut Option<Self>) -> Option<ListeningSockets> {
+        match watch.as_mut().and_then(|watch| watch.reads.as_mut()) {
+            Some(reads) => reads.next().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Actor {
+    /// Starts, keeps or ends the watch. It must precede the step, so that a new process never seems
+    /// ready by mistake.
+    pub(super) async fn update_port_watch(
+        &mut self,
+        directive: &Directive,
+        watch: &mut Option<PortWatch>,
+    ) {
+        let status = &self.record.status;
+        let has_started = matches!(status.state, TaskState::Starting | TaskState::Running);
+        if !has_started || directive.goal != TaskGoal::Running {
+            *watch = None;
+            return;
+        }
+        let (Some(running), Some(container)) = (self.observed.running(), &self.record.container)
+        else {
+            return;
+        };
+
+        let assigned = match (&directive.port_rule, running.health) {
+            (Some(rule), Health::Unchecked) => Arc::clone(rule),
+            // These say nothing about a health check, and the container is about to stop.
+            (Some(_), Health::StaleSocket { .. } | Health::MissingFiles) => return,
+            (Some(_), Health::Starting | Health::Healthy | Health::Unhealthy) | (None, _) => {
+                *watch = None;
+                return self.report_listening(None).await;
+            }
+        };
+
+        let is_awaited = match watch.as_ref().filter(|watch| watch.pid == running.pid) {
+            Some(watch) if watch.assigned == assigned => return,
+            Some(watch) if watch.assigned.routed == assigned.routed && !status.lacks_port() => {
+                return;
+            }
+            Some(_) => true,
+            None => is_new_process(status, running) || status.lacks_port(),
+        };
+        let applied = if is_awaited { Arc::clone(&assigned) } else { Arc::default() };
+
+        let process = WatchedProcess {
+            task: self.id,
+            container: container.clone(),
+            pid: running.pid,
+            is_sidecar: self.record.primary.is_some(),
+            is_awaited: !applied.is_empty(),
+        };
+        let is_known = !is_awaited && status.listening.is_some();
+        let reads =
+            if is_known { None } else { Some(self.context.executor.watch_listeners(process)) };
+
+        *watch = Some(PortWatch { pid: running.pid, assigned, applied, reads });
+        if !is_known {
+            let sockets = PortWatch::read_next(watch).await;
+            self.judge_sockets(sockets, watch).await;
+        }
+    }
+
+    /// Takes the result of [`PortWatch::read_next`].
+    pub(super) async fn judge_sockets(
+        &mut self,
+        sockets: Option<ListeningSockets>,
+        watch: &mut Option<PortWatch>,
+    ) {
+        // The task stays unready, and the next list of the containers starts another watch.
+        if sockets.is_none() && self.record.status.lacks_port() {
+            *watch = None;
+        }
+
+        let Some(watch) = watch else { return };
+        let Some(sockets) = sockets else {
+            watch.reads = None;
+            return;
+        };
+
+        let listening = watch.applied.judge(&sockets);
+        if listening.is_ready() && !listening.open.is_empty() {
+            watch.reads = None;
+        }
+
+        let has_facts = listening != Listening::default();
+        self.report_listening(if has_facts { Some(listening) } else { None }).await;
+    }
+
+    async fn report_listening(&mut self, listening: Option<Listening>) {
+        if self.record.status.listening.as_deref() == listening.as_ref() {
+            return;
+        }
+
+        self.record.set_listening(listening, now());
+        // The report of the start carries the first result.
+        if self.record.status.state == TaskState::Running {
+            self.report_record().await;
+        }
+    }
+}
