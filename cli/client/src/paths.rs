@@ -93,8 +93,8 @@ pub fn inspect_deployment(id: &str) -> String {
     format!("/swarm/stacks/{}/deployment", percent_encode(id))
 }
 /// `GET`: List what keeps a service from working.
-pub fn inspect_obstacles(id: &str) -> String {
-    format!("/swarm/services/{}/obstacles", percent_encode(id))
+pub fn inspect_progress(id: &str) -> String {
+    format!("/swarm/services/{}/progress", percent_encode(id))
 }
 /// `GET`: Show the last rebalance that had moves.
 pub const INSPECT_REBALANCE: &str = "/swarm/rebalance";

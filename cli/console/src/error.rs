@@ -13,6 +13,8 @@ const RUNTIME: u8 = 1;
 const FLAGS: u8 = 125;
 /// Exit code for an invalid `--format` template.
 const TEMPLATE: u8 = 64;
+/// Exit code for an interrupted wait, which must not look like a success: 128 + SIGINT.
+const INTERRUPTED: u8 = 130;
 /// Exit code for a closed standard output: 128 + SIGPIPE.
 const BROKEN_PIPE: u8 = 141;
 
@@ -45,6 +47,10 @@ impl CliError {
     /// Exits with `code` and prints no message.
     pub fn silent(code: u8) -> Self {
         Self { text: String::new(), code }
+    }
+
+    pub fn interrupted() -> Self {
+        Self::silent(INTERRUPTED)
     }
 
     pub fn code(&self) -> u8 {

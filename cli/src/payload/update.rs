@@ -9,7 +9,7 @@ use crate::query::escape;
 use crate::quorum::QuorumFlag;
 use crate::render::canary::read_canary;
 use crate::service::flags::WaitFlags;
-use crate::service::progress::{WaitGoal, is_updating, read_obstacles, wait_for_all};
+use crate::service::progress::{WaitGoal, is_updating, read_progress, wait_for_all};
 use crate::wait::{outlast_outage, poll, require};
 use std::time::Duration;
 use swarm_types::{PIN_LABEL, PayloadObject, PayloadSpec, Service, Timestamp, UpdateState};
@@ -116,8 +116,8 @@ async fn require_accepted(services: &[String], id: &str, cli: &Cli) -> CliResult
 }
 
 async fn has_rejected(service: &str, id: &str, cli: &Cli) -> CliResult<Option<bool>> {
-    let Some(obstacles) = read_obstacles(service, cli).await? else { return Ok(None) };
-    Ok(Some(obstacles.rejected_payloads.iter().any(|rejected| rejected == id)))
+    let Some(progress) = read_progress(service, &[], cli).await? else { return Ok(None) };
+    Ok(Some(progress.rejected_payloads.iter().any(|rejected| rejected == id)))
 }
 
 /// A service may have tried the version and left it between two polls.

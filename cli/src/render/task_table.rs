@@ -193,8 +193,8 @@ fn row(name: &str, task: &Task, names: &Names, truncate: bool, now: Timestamp) -
         .map(|container| container.image.clone())
         .unwrap_or_default();
     let node = task.node_id.map(|id| id.to_string()).unwrap_or_default();
-    let error =
-        if truncate { ellipsis(&task.status.err, ERROR_WIDTH) } else { task.status.err.clone() };
+    let error = task.status.awaited_ports().map_or(task.status.err.clone(), ToString::to_string);
+    let error = if truncate { ellipsis(&error, ERROR_WIDTH) } else { error };
     let ports: Vec<String> = task
         .status
         .port_status

@@ -10,7 +10,7 @@ use crate::wait::OUTAGE_MAX;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use swarm_client::paths;
-use swarm_types::deploy::{Deployment, Outcome, ServicePhase};
+use swarm_types::deploy::{Deployment, Outcome, ProgressCause, ServicePhase};
 use swarm_types::{Task, TaskId};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -19,8 +19,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The logs of more services would hide the verdict.
 const FAILURE_REPORTS_MAX: usize = 5;
-/// 128 + SIGINT. An interrupted wait must not look like a successful deployment.
-const INTERRUPTED: u8 = 130;
 
 /// Fails unless the deployment succeeds.
 pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) -> CliResult {
@@ -39,7 +37,7 @@ pub(super) async fn wait(stack: &str, number: u64, is_quiet: bool, cli: &Cli) ->
         verdict = wait.run() => verdict,
         _ = interrupt.recv() => {
             warn(&format!("\nThe deployment continues in the cluster. {}", history_hint(stack)));
-            Err(CliError::silent(INTERRUPTED))
+            Err(CliError::interrupted())
         }
     }
 }
@@ -81,7 +79,9 @@ impl DeploymentWait<'_> {
     /// Fails if a service waits for a move of its data, which only the operator can start.
     fn require_reachable_data(&self) -> CliResult {
         let mut services = self.deployment.services.iter();
-        let Some(service) = services.find(|service| service.is_apart_from_data) else {
+        let Some(service) =
+            services.find(|service| service.cause == Some(ProgressCause::ApartFromData))
+        else {
             return Ok(());
         };
 

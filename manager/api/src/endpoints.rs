@@ -454,9 +454,13 @@ declare_endpoints! {
     /// - 200: The canary, or `null` if none waits for its promotion.
     endpoint("GET", "/swarm/services/{id}/canary", "service.canary", Right::Read, Read(services::inspect_canary))
         => inspect_canary() -> 200 Option<CanaryStatus>;
-    /// List what keeps a service from working. Serves each command that waits for a service.
-    endpoint("GET", "/swarm/services/{id}/obstacles", "service.obstacles", Right::Read, Read(services::inspect_obstacles))
-        => inspect_obstacles() -> 200 swarm_types::deploy::ServiceObstacles;
+    /// Say whether the last change of a service has worked. Serves each command that waits for a
+    /// service. The phase is `updating` while the verdict is open.
+    /// - `since` (string): The `Since` of the previous response. Earlier failures do not count.
+    /// - `canary` (boolean): During a canary, judges its tasks in place of the replicas.
+    /// - `slots` (string): Judges only these slots, such as `1,3`, whatever their spec.
+    endpoint("GET", "/swarm/services/{id}/progress", "service.progress", Right::Read, Read(services::progress::inspect))
+        => inspect_progress() -> 200 swarm_types::deploy::ServiceProgress;
     /// Start the rolling update of a service to its canary. Serves `swarm service promote`. All
     /// canary tasks must run.
     /// - `version` (integer): Fails the request if the spec has changed since this version.

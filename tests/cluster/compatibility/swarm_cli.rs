@@ -166,7 +166,7 @@ fn drain_starts_replacements_first(cluster: &Cluster) -> Result<()> {
     let output = swarm(cluster, "node update --availability drain --wait h2")?;
     ensure!(
         output.code() == Some(1)
-            && output.stderr.contains("pinned.1 does not run: no suitable node"),
+            && output.stderr.contains("pinned does not work: there is no suitable node"),
         "{output}"
     );
     ensure!(output.stdout.contains("Node h2 is drained."), "{output}");

@@ -1,22 +1,21 @@
-//! Displays the progress of a canary, and decides whether the wait for it has ended.
+//! Displays the progress of a canary.
 
 use super::{
     message::ProgressMessage,
     slots::{BARS_MAX, line, representatives},
-    tracker::PollOutcome,
 };
 use swarm_types::{Task, deploy::CanaryStatus};
 
 /// `tasks` are the canary tasks if `awaits_canary`, and the stable ones otherwise. `are_verified`
-/// rules out a crash loop.
-pub(super) fn observe_canary(
+/// is the managers' verdict on them. Returns whether the wait has ended.
+pub(super) fn draw_canary(
     name: &str,
     status: &CanaryStatus,
     awaits_canary: bool,
     tasks: &[Task],
     are_verified: bool,
     out: &mut Vec<ProgressMessage>,
-) -> PollOutcome {
+) -> bool {
     let (title, group) = if awaits_canary {
         ("canary progress", &status.canary)
     } else {
@@ -33,7 +32,7 @@ pub(super) fn observe_canary(
     }
 
     if group.running != group.desired || !are_verified {
-        return PollOutcome::Pending;
+        return false;
     }
 
     out.push(ProgressMessage::line("canary", status.message.clone()));
@@ -44,9 +43,6 @@ pub(super) fn observe_canary(
     }
 
     // The cluster promotes an automatic canary, so the wait continues with the update.
-    if awaits_canary && status.is_automatic && group.desired > 0 {
-        PollOutcome::Pending
-    } else {
-        PollOutcome::Finished
-    }
+    let awaits_promotion = awaits_canary && status.is_automatic && group.desired > 0;
+    !awaits_promotion
 }

@@ -1,4 +1,4 @@
-//! Reports the progress of a job. A job has converged when all its tasks are complete.
+//! Reports the progress of a job.
 
 use super::message::ProgressMessage;
 use super::slots::{BARS_MAX, job_line, representatives};
@@ -8,13 +8,13 @@ use swarm_types::{ReplicatedJob, Task, TaskState};
 /// Id of the first progress line.
 const PROGRESS: &str = "job progress";
 
-/// Reports a replicated job. Returns whether it is complete.
+/// Reports a replicated job.
 pub(super) fn replicated(
     job: &ReplicatedJob,
     tasks: &[Task],
     laid_out: &mut bool,
     out: &mut Vec<ProgressMessage>,
-) -> bool {
+) {
     let concurrent = job.max_concurrent.unwrap_or(1);
     let total = job.total_completions.unwrap_or(concurrent);
     let bars = usize::try_from(total).ok().filter(|total| *total <= BARS_MAX);
@@ -45,20 +45,19 @@ pub(super) fn replicated(
     let remaining = total - done.min(total);
     out.push(complete(done, total));
     out.push(ProgressMessage::line("active tasks", active(open, concurrent, remaining)));
-    done >= total
 }
 
-/// Reports a global job. Returns whether it is complete.
+/// Reports a global job.
 pub(super) fn global(
     tasks: &[Task],
     active: &BTreeSet<String>,
     laid_out: &mut bool,
     out: &mut Vec<ProgressMessage>,
-) -> bool {
+) {
     let tasks = representatives(tasks, |task| task.node_id, None);
     if tasks.is_empty() && !active.is_empty() {
         out.push(ProgressMessage::line(PROGRESS, "waiting for tasks"));
-        return false;
+        return;
     }
 
     let total = tasks.len() as u64;
@@ -79,7 +78,6 @@ pub(super) fn global(
     }
 
     out.push(complete(done, total));
-    done == total
 }
 
 /// As in Docker, this line has a bar and therefore appears only on a terminal.

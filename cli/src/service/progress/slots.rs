@@ -22,13 +22,13 @@ pub(super) fn is_past_running(state: TaskState) -> bool {
 /// Whether the task is running with its current files, and is not being shut down.
 pub(super) fn is_running(task: &Task) -> bool {
     !is_past_running(task.desired_state)
-        && task.status.state == TaskState::Running
+        && task.status.current_state() == TaskState::Running
         && !may_have_old_files(task)
 }
 
 /// Whether a running task could not reload its secrets and configs. A server that names no cause
 /// leaves that open for each error that it does not explain.
-pub(super) fn may_have_old_files(task: &Task) -> bool {
+fn may_have_old_files(task: &Task) -> bool {
     let status = &task.status;
     if status.cause_kind().is_some() {
         return status.has_failed_reload();
@@ -37,7 +37,7 @@ pub(super) fn may_have_old_files(task: &Task) -> bool {
     status.state == TaskState::Running && !status.err.is_empty() && task.explanation.is_empty()
 }
 
-pub(super) fn is_healthy(task: &Task) -> bool {
+fn is_healthy(task: &Task) -> bool {
     task.status.container_status.as_ref().is_some_and(|container| container.healthy)
 }
 
@@ -100,7 +100,7 @@ pub(super) fn line(id: &str, task: &Task) -> Option<ProgressMessage> {
     if !task.status.err.is_empty() {
         return Some(ProgressMessage::line(id, truncate_error(&task.status.err)));
     }
-    let state = task.status.state;
+    let state = task.status.current_state();
     if is_past_running(task.desired_state) || is_past_running(state) {
         return None;
     }

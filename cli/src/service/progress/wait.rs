@@ -1,66 +1,54 @@
-//! Polls the API until a service has converged.
+//! Polls the API until a service has its verdict.
 
-use super::canary::observe_canary;
-use super::clean_exit::{has_exited_as_intended, may_exit};
-use super::failures::{FailureCounter, NOT_RESTARTED, describe_failure, is_updating};
+use super::bars::Bars;
+use super::canary::draw_canary;
+use super::failures::fetch_failure_report;
 use super::message::ProgressMessage;
-use super::obstacles::{read_obstacles, wait_for_dependencies};
+use super::plain_verdict::is_rolled_back;
 use super::screen::Screen;
-use super::sidecars::wait_for_sidecars;
-use super::slots::{is_running, may_have_old_files};
-use super::tracker::{PollOutcome, Tracker};
+use super::verdict::{Subject, VerdictReader, read_tasks};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_raw};
-use crate::query::{Filters, escape};
+use crate::query::escape;
 use crate::render::canary::read_canary;
 use crate::service::extensions::schedule::{describe_next_run, read_schedule};
 use crate::service::flags::WaitFlags;
-use crate::service::logs::read_tail;
 use crate::service::update_message::describe_update;
 use crate::wait::outlast_outage;
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use swarm_types::{
-    Node, NodeState, Service, Task, TaskId, TaskState, UpdateState,
-    deploy::{CanaryStatus, ServiceObstacles},
-    members::{MemberSettings, PRIMARY_LABEL, PrimaryProbe},
-    sidecar::is_sidecar,
+    Service, Task, TaskId, UpdateState,
+    deploy::{ProgressCause, ServicePhase, ServiceProgress},
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The wait ends when one slot has failed this often.
-const FAILURES_MAX: u64 = 3;
-/// Services that start together often fail until their database runs. With the default restart
-/// delay this allows about a minute.
-const GROUP_FAILURES_MAX: u64 = 12;
-/// In this time an agent clears the error of an earlier reload.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The doctor allows an election the same time.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
-const LOG_LINES: usize = 10;
-const LOG_TIMEOUT: Duration = Duration::from_secs(20);
+/// Services that start together often crash until their database runs.
+const GROUP_WARM_UP: Duration = Duration::from_secs(60);
 const NO_HISTORY: &str = "The cluster keeps no failed task. Run `swarm update \
                           --task-history-limit 5` to see exit codes and logs.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitGoal {
-    /// All replicas run. During a canary these are the stable tasks.
+    /// All replicas are ready. During a canary these are the stable tasks.
     Convergence,
-    /// A manual canary runs, or the whole update has succeeded. A rollback fails the wait.
+    /// A manual canary runs, or the whole update has succeeded. A rollback fails the wait when it
+    /// has ended.
     Verdict,
 }
 
-enum WaitOutcome {
-    Converged,
-    Interrupted,
+enum PollOutcome {
+    Pending,
+    /// The service converged, or there is nothing to wait for.
+    Finished,
+    /// The service will not converge.
+    Failed(CliError),
 }
 
-/// Waits until the service has converged, unless `flags` detach. Fails if the update is paused,
-/// tasks keep failing, or a dependency or a sidecar does not work.
+/// Waits until the service has converged, unless `flags` detach.
 ///
-/// SIGINT stops the wait, but the update continues in the cluster.
+/// SIGINT fails the wait, but the update continues in the cluster.
 pub(crate) async fn wait(name: &str, flags: WaitFlags, cli: &Cli) -> CliResult {
     wait_for(WaitGoal::Convergence, name, flags, cli).await
 }
@@ -71,12 +59,8 @@ pub(crate) async fn wait_for(goal: WaitGoal, name: &str, flags: WaitFlags, cli: 
     }
 
     let quiet = flags.quiet.unwrap_or_default();
-    let wait = ServiceWait { goal, ..ServiceWait::new(name, Instant::now(), FAILURES_MAX, cli) };
     let mut interrupt = signal(SignalKind::interrupt())?;
-    match wait.run(quiet, &mut interrupt).await? {
-        WaitOutcome::Converged => confirm_related_services(&[name], &mut interrupt, cli).await,
-        WaitOutcome::Interrupted => Ok(()),
-    }
+    ServiceWait::new(name, goal, None, cli).run(quiet, &mut interrupt).await?
 }
 
 /// Like [`wait_for`] for each service in turn, and collects the errors. SIGINT stops the wait for
@@ -89,75 +73,56 @@ pub(crate) async fn wait_for_all(
 ) -> CliResult {
     // The services share one listener, so that a signal between two services is not lost.
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut failures = Vec::new();
-    let mut converged = Vec::new();
-    let start = Instant::now();
-    let failures_max = if names.len() > 1 { GROUP_FAILURES_MAX } else { FAILURES_MAX };
+    let warm_up_end = if names.len() > 1 { Some(Instant::now() + GROUP_WARM_UP) } else { None };
 
+    let mut failures = Vec::new();
     for name in names.iter().map(AsRef::as_ref) {
-        let wait = ServiceWait { goal, ..ServiceWait::new(name, start, failures_max, cli) };
-        match wait.run(quiet, &mut interrupt).await {
-            Ok(WaitOutcome::Converged) => converged.push(name),
-            Ok(WaitOutcome::Interrupted) => return CliError::join(failures),
-            Err(failure) => failures.push(failure.context(name)),
+        let wait = ServiceWait::new(name, goal, warm_up_end, cli);
+        if let Err(failure) = wait.run(quiet, &mut interrupt).await? {
+            failures.push(failure.context(name));
         }
     }
-
-    failures.extend(confirm_related_services(&converged, &mut interrupt, cli).await.err());
     CliError::join(failures)
-}
-
-async fn confirm_related_services(names: &[&str], interrupt: &mut Signal, cli: &Cli) -> CliResult {
-    let confirmation = async {
-        wait_for_dependencies(names, cli).await?;
-        wait_for_sidecars(names, cli).await
-    };
-
-    tokio::select! {
-        result = Box::pin(confirmation) => result,
-        _ = interrupt.recv() => Ok(()),
-    }
 }
 
 struct ServiceWait<'a> {
     name: &'a str,
     cli: &'a Cli,
     goal: WaitGoal,
-    /// The start of the wait for all services of the command.
-    start: Instant,
-    failures_max: u64,
-    tracker: Tracker,
-    failures: FailureCounter,
-    /// The task that `failure_report` describes.
-    reported_task: Option<TaskId>,
+    /// A crash loop ends the wait only from then on.
+    warm_up_end: Option<Instant>,
+    verdicts: VerdictReader,
+    bars: Bars,
+    has_polled: bool,
+    /// The cause that the last poll has shown.
+    cause: Option<ProgressCause>,
+    /// The status of the update has it only until the rollback completes.
+    rollback_reason: Option<String>,
+    /// The task that `failure_report` describes, with its restarts.
+    reported_task: Option<(TaskId, u64)>,
     failure_report: String,
-    /// Whether the last poll has shown the wait of a member.
-    was_held: bool,
-    /// The last poll has shown old replicas above the count.
-    has_surplus: bool,
-    /// The service has `swarm.primary`, and the last poll has shown a running task.
-    needs_primary: bool,
 }
 
 impl<'a> ServiceWait<'a> {
-    fn new(name: &'a str, start: Instant, failures_max: u64, cli: &'a Cli) -> Self {
+    fn new(name: &'a str, goal: WaitGoal, warm_up_end: Option<Instant>, cli: &'a Cli) -> Self {
+        let subject = if goal == WaitGoal::Verdict { Subject::Update } else { Subject::Replicas };
         Self {
             name,
             cli,
-            goal: WaitGoal::Convergence,
-            start,
-            failures_max,
-            tracker: Tracker::default(),
-            failures: FailureCounter::default(),
+            goal,
+            warm_up_end,
+            verdicts: VerdictReader::new(subject),
+            bars: Bars::default(),
+            has_polled: false,
+            cause: None,
+            rollback_reason: None,
             reported_task: None,
             failure_report: String::new(),
-            was_held: false,
-            has_surplus: false,
-            needs_primary: false,
         }
     }
 
-    async fn run(mut self, quiet: bool, interrupt: &mut Signal) -> CliResult<WaitOutcome> {
+    /// The inner result is that of the service. The outer error ends the command.
+    async fn run(mut self, quiet: bool, interrupt: &mut Signal) -> CliResult<CliResult> {
         let mut screen = Screen::for_stdout();
         let mut draw = |messages: &[ProgressMessage], footer: &str| {
             if quiet { Ok(()) } else { print_raw(&screen.draw_with_footer(messages, footer)) }
@@ -172,19 +137,14 @@ impl<'a> ServiceWait<'a> {
 
             let is_pending = matches!(step, Ok(PollOutcome::Pending));
             draw(&messages, if is_pending { &self.failure_report } else { "" })?;
-            match step? {
-                PollOutcome::Pending => {}
-                PollOutcome::Finished => {
-                    if self.needs_primary {
-                        self.confirm_primary().await?;
-                    }
-                    return Ok(WaitOutcome::Converged);
+            match step {
+                Ok(PollOutcome::Pending) => {}
+                Ok(PollOutcome::Finished) => return Ok(Ok(())),
+                Ok(PollOutcome::Failed(failure)) => {
+                    let text = format!("{failure}\n{}", self.failure_report);
+                    return Ok(Err(CliError::new(text.trim_end())));
                 }
-                PollOutcome::Failed(failure) => {
-                    return Err(CliError::new(
-                        format!("{failure}\n{}", self.failure_report).trim_end(),
-                    ));
-                }
+                Err(error) => return Ok(Err(error)),
             }
 
             tokio::select! {
@@ -194,48 +154,19 @@ impl<'a> ServiceWait<'a> {
         }
 
         draw(&[], "")?;
-        if !self.tracker.has_converged() && !quiet {
+        if !quiet {
             print(&format!(
                 "Operation continuing in background.\n\
                  Use `swarm service ps {}` to check progress.\n",
                 self.name
             ))?;
         }
-        Ok(WaitOutcome::Interrupted)
-    }
-
-    /// Fails if the service elects no primary, because its name then leads to no task.
-    async fn confirm_primary(&self) -> CliResult {
-        let api = &self.cli.api;
-        let path = format!("/services/{}", escape(self.name));
-        let service: Service = outlast_outage(async || api.get(&path).await).await?;
-
-        // Another client may have removed the label meanwhile.
-        let Some(probe) = PrimaryProbe::from_label(&service.spec.labels) else { return Ok(()) };
-
-        let mut filters = Filters::default();
-        filters.add("service", service.id.as_str());
-        let path = filters.url("/tasks", &[]);
-
-        let deadline = Instant::now() + ELECTION_TIMEOUT;
-        while Instant::now() < deadline {
-            let tasks: Vec<Task> = outlast_outage(async || api.get(&path).await).await?;
-            if tasks.iter().any(|task| task.is_primary && probe.has_passed(&task.status)) {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-
-        let name = &service.spec.name;
-        Err(CliError::new(format!(
-            "no task passes the probe of {PRIMARY_LABEL}, so the name {name} leads to none; \
-             correct the probe, or initiate the database"
-        )))
+        Err(CliError::interrupted())
     }
 
     async fn poll(&mut self, messages: &mut Vec<ProgressMessage>) -> CliResult<PollOutcome> {
-        let api = &self.cli.api;
-        let service: Service = api.get(&format!("/services/{}", escape(self.name))).await?;
+        let path = format!("/services/{}", escape(self.name));
+        let service: Service = self.cli.api.get(&path).await?;
 
         // The update that removes a schedule starts no run either.
         let mut specs = service.previous_spec.iter().chain([&service.spec]);
@@ -245,307 +176,167 @@ impl<'a> ServiceWait<'a> {
             return Ok(PollOutcome::Finished);
         }
 
-        // The history may no longer hold the task that stopped an update. The update's message
-        // still has the reason.
-        if let Some(status) = &service.update_status
-            && let Some(id) = status.failed_task
-            && let Ok(task) = api.get::<Task>(&format!("/tasks/{id}")).await
-        {
-            self.failures.latest = Some(task);
-        }
+        // The verdict comes first, so that the bars are never behind it.
+        let progress = self.verdicts.read(&service, self.cli).await?;
+        let has_ended = matches!(progress.phase, ServicePhase::Failed | ServicePhase::RolledBack);
+        let service = if has_ended { self.cli.api.get(&path).await? } else { service };
+        self.remember_rollback(&service);
+        self.fetch_report(&service, &progress).await?;
 
-        let earlier_messages = messages.len();
-        let mut outcome =
-            self.tracker.observe_service(self.name, &service, self.start.elapsed(), messages);
-        if self.goal == WaitGoal::Verdict
-            && let Some(status) = &service.update_status
-            && matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackCompleted)
-        {
-            outcome = PollOutcome::Failed(CliError::new(format!(
-                "service {} was not updated: {}",
-                self.name,
-                describe_update(status)
-            )));
-        } else if let Some(canary) = read_canary(&service, self.cli).await? {
-            outcome = self.poll_canary(&service, &canary, messages).await?;
-        } else if outcome == PollOutcome::Pending {
-            outcome = self.poll_tasks(&service, messages).await?;
-            self.report_held_stop(&service, messages).await?;
-        }
+        // A change that replaces no task needs a moment to reach the nodes and the proxies.
+        let is_first_poll = !std::mem::replace(&mut self.has_polled, true);
+        let is_warming_up = progress.cause == Some(ProgressCause::Crashing)
+            && self.warm_up_end.is_some_and(|end| Instant::now() < end);
+        let has_canary_ended = self.draw_tasks(&service, &progress, messages).await?;
 
-        // The tracker sees only the new tasks. Their crash also ends a surplus, so their
-        // verification begins only after it.
-        self.has_surplus = match outcome {
-            PollOutcome::Failed(_) => false,
-            PollOutcome::Pending if !self.has_surplus => false,
-            _ => self.keeps_surplus_slots(&service).await?,
-        };
-        if self.has_surplus {
-            self.tracker.restart_verification();
-            messages.truncate(earlier_messages);
-            let text = "Waiting for the update's delay before the last old tasks stop...";
-            messages.push(ProgressMessage::line("verify", text));
-            outcome = PollOutcome::Pending;
-        }
-
-        if let Some(task) = &self.failures.latest
-            && self.reported_task != Some(task.id)
-        {
-            self.failure_report = fetch_failure_report(&service.spec.name, task, self.cli).await;
-            self.reported_task = Some(task.id);
-        }
-        Ok(outcome)
+        Ok(match progress.phase {
+            ServicePhase::Failed if !is_warming_up => {
+                PollOutcome::Failed(self.describe_failure(&service, &progress))
+            }
+            ServicePhase::RolledBack if self.goal == WaitGoal::Verdict => {
+                PollOutcome::Failed(CliError::new(self.describe_rollback()))
+            }
+            ServicePhase::Done | ServicePhase::RolledBack if !is_first_poll => {
+                self.draw_success(&service, &progress, messages);
+                PollOutcome::Finished
+            }
+            ServicePhase::Canary if has_canary_ended => PollOutcome::Finished,
+            _ => {
+                self.draw_cause(&progress, messages);
+                PollOutcome::Pending
+            }
+        })
     }
 
-    /// Whether a service that has shrunk during its update still has old replicas above its count.
-    async fn keeps_surplus_slots(&self, service: &Service) -> CliResult<bool> {
-        let Some(replicas) = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas)
-        else {
-            return Ok(false);
-        };
-        // The tasks of a canary are additional by design.
-        if !is_updating(service) || read_canary(service, self.cli).await?.is_some() {
-            return Ok(false);
+    fn remember_rollback(&mut self, service: &Service) {
+        match &service.update_status {
+            Some(status) if is_rolled_back(service) => {
+                self.rollback_reason.get_or_insert_with(|| describe_update(status));
+            }
+            _ => self.rollback_reason = None,
         }
-
-        let mut filters = Filters::default();
-        filters.add("service", service.id.as_str());
-        filters.add("desired-state", "running");
-        let tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
-
-        let slots = BTreeSet::from_iter(tasks.iter().map(|task| task.slot));
-        Ok(slots.len() as u64 > replicas)
     }
 
-    async fn report_held_stop(
-        &mut self,
-        service: &Service,
-        messages: &mut Vec<ProgressMessage>,
-    ) -> CliResult {
-        let labels = &service.spec.labels;
-        if !is_sidecar(labels) && !MemberSettings::from_labels(labels).has_members() {
+    /// Keeps the last report if the history no longer holds the task.
+    async fn fetch_report(&mut self, service: &Service, progress: &ServiceProgress) -> CliResult {
+        let task = match progress.failed_task {
+            Some(id) => self.cli.api.find::<Task>(&format!("/tasks/{id}")).await?,
+            None => None,
+        };
+        let Some(mut task) = task else {
+            let is_loop = progress.phase == ServicePhase::Failed
+                && progress.cause == Some(ProgressCause::Crashing);
+            if is_loop && self.failure_report.is_empty() {
+                NO_HISTORY.clone_into(&mut self.failure_report);
+            }
+            return Ok(());
+        };
+
+        // The progress already says so, and the program may still open its port.
+        if task.status.awaits_port() && progress.phase != ServicePhase::Failed {
             return Ok(());
         }
 
-        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?.unwrap_or_default();
-        let was_held = std::mem::replace(&mut self.was_held, obstacles.held_stop.is_some());
-        match obstacles.held_stop {
-            Some(reason) => messages.push(ProgressMessage::line("members", reason)),
-            None if was_held => messages.push(ProgressMessage::line("members", "the wait is over")),
-            None => {}
+        let run = Some((task.id, task.status.restart_count()));
+        if self.reported_task == run && progress.phase != ServicePhase::Failed {
+            return Ok(());
         }
+        self.reported_task = run;
+
+        // A crash that was healed does not explain a dead slot.
+        if progress.cause == Some(ProgressCause::NotRestarted) {
+            task.status.restarts = None;
+        }
+
+        // The task may be that of a sidecar, or of a sidecar's primary.
+        let owner = match task.service_id {
+            Some(id) if id != service.id => self.cli.api.find(&format!("/services/{id}")).await?,
+            _ => None,
+        };
+        let name = &owner.as_ref().unwrap_or(service).spec.name;
+        self.failure_report = fetch_failure_report(name, &task, self.cli).await;
         Ok(())
     }
 
-    async fn poll_canary(
+    /// Returns whether the service has a canary for which the command need not wait any longer.
+    async fn draw_tasks(
         &mut self,
         service: &Service,
-        canary: &CanaryStatus,
+        progress: &ServiceProgress,
         messages: &mut Vec<ProgressMessage>,
-    ) -> CliResult<PollOutcome> {
+    ) -> CliResult<bool> {
+        let canary = read_canary(service, self.cli).await?;
+        let (mut tasks, active) = read_tasks(service, canary.is_none(), self.cli).await?;
+        let Some(canary) = canary else {
+            self.bars.draw(service, &tasks, &active, messages);
+            return Ok(false);
+        };
+
         let awaits_canary = self.goal == WaitGoal::Verdict;
-        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?;
-        let mut filters = Filters::default();
-        filters.add("service", service.id.as_str());
-        let mut tasks: Vec<Task> = self.cli.api.get(&filters.url("/tasks", &[])).await?;
         tasks.retain(|task| canary.tasks.contains(&task.id) == awaits_canary);
-
-        // The cluster keeps restarting these tasks, as it does outside of an update.
-        let service = Service { update_status: None, ..service.clone() };
-        let running = tasks.iter().filter(|task| is_running(task));
-        let nodes = running.clone().filter_map(|task| Some(task.node_id?.to_string())).collect();
-        let desired = if awaits_canary { canary.canary.desired } else { canary.stable.desired };
-        let are_verified = running.count() as u64 >= desired
-            && self.tracker.are_tasks_stable(&service, &tasks, &nodes, self.start.elapsed());
-
-        if let Some(reason) = self.failures.observe_tasks(&service, &tasks, self.failures_max) {
-            return Ok(PollOutcome::Failed(CliError::new(format!(
-                "service {} did not converge during its canary: {reason}",
-                self.name
-            ))));
-        }
-        if let Some(failure) = self.report_unhealthy_task(obstacles.as_ref(), &tasks) {
-            return Ok(failure);
-        }
-        if let Some(failure) = self.report_dead_slot(obstacles, awaits_canary).await? {
-            return Ok(failure);
-        }
-
-        Ok(observe_canary(self.name, canary, awaits_canary, &tasks, are_verified, messages))
+        let are_verified = progress.phase == ServicePhase::Canary;
+        Ok(draw_canary(self.name, &canary, awaits_canary, &tasks, are_verified, messages))
     }
 
-    async fn poll_tasks(
-        &mut self,
-        service: &Service,
-        messages: &mut Vec<ProgressMessage>,
-    ) -> CliResult<PollOutcome> {
-        let api = &self.cli.api;
-        let now = self.start.elapsed();
-        let mut filters = Filters::default();
-        filters.add("service", service.id.as_str());
-        filters.add("_up-to-date", "true");
-        let path = filters.url("/tasks", &[]);
+    /// The bars show the other causes.
+    fn draw_cause(&mut self, progress: &ServiceProgress, messages: &mut Vec<ProgressMessage>) {
+        use ProgressCause::*;
 
-        let obstacles = if is_updating(service) {
-            None
-        } else {
-            read_obstacles(service.id.as_str(), self.cli).await?
-        };
-        let (mut tasks, nodes) = futures_util::future::try_join(
-            api.get::<Vec<Task>>(&path),
-            api.get::<Vec<Node>>("/nodes"),
-        )
-        .await?;
-        let active: BTreeSet<String> = nodes
-            .into_iter()
-            .filter(|node| node.status.state != NodeState::Down)
-            .map(|node| node.id.to_string())
-            .collect();
-
-        self.needs_primary = MemberSettings::from_labels(&service.spec.labels).primary.is_some()
-            && tasks.iter().any(is_running);
-
-        let has_exited = has_exited_as_intended(service, &tasks, obstacles.as_ref());
-        // A node that a global service has left keeps its last task. The manager tells it from a
-        // dead slot.
-        let skips_stopped = service.spec.mode.global.is_some() && obstacles.is_some();
-        let tracked = if skips_stopped {
-            &Vec::from_iter(tasks.iter().filter(|task| task.desired_state.is_desired()).cloned())
-        } else {
-            &tasks
-        };
-        let outcome = if has_exited {
-            PollOutcome::Finished
-        } else {
-            self.tracker.observe_tasks(self.name, service, tracked, &active, now, messages)
-        };
-
-        if now >= RELOAD_TIMEOUT
-            && let Some(task) = tasks.iter().find(|task| may_have_old_files(task))
-        {
-            return Ok(PollOutcome::Failed(CliError::new(format!(
-                "service {} did not converge: {}",
-                service.spec.name, task.status.err
-            ))));
+        let earlier = std::mem::replace(&mut self.cause, progress.cause);
+        if earlier == Some(HeldStop) && progress.cause != earlier {
+            messages.push(ProgressMessage::line("members", "the wait is over"));
         }
 
-        // A task that was meant to exit has not failed, and its slot is not dead.
-        if has_exited {
-            messages.push(ProgressMessage::line("verify", "Tasks have exited with 0, as intended"));
-            return Ok(outcome);
-        }
-
-        // A running update judges its tasks itself, and an intended exit needs no report meanwhile.
-        let is_complete = |task: &Task| task.status.has_exited_cleanly();
-        if is_updating(service) && tasks.iter().any(is_complete) {
-            let answer = read_obstacles(service.id.as_str(), self.cli).await?;
-            if may_exit(service, answer.as_ref()) {
-                tasks.retain(|task| !is_complete(task));
+        let (id, text) = match progress.cause {
+            Some(HeldStop) => ("members", progress.message.as_str()),
+            Some(Verifying | Stopping | NotListening | NoPrimary | Sidecar | Dependency) => {
+                ("verify", progress.message.as_str())
             }
-        }
-
-        if let Some(failure) = self.report_unhealthy_task(obstacles.as_ref(), &tasks) {
-            return Ok(failure);
-        }
-        if let Some(failure) = self.report_task_apart_from_data(service, &tasks).await? {
-            return Ok(failure);
-        }
-        let Some(reason) = self.failures.observe_tasks(service, &tasks, self.failures_max) else {
-            return Ok(self.report_dead_slot(obstacles, false).await?.unwrap_or(outcome));
+            Some(NoNode) if progress.desired == 0 => ("verify", progress.message.as_str()),
+            Some(_) if earlier == Some(Verifying) => ("verify", "Detected task failure"),
+            _ => return,
         };
-
-        if self.failures.latest.is_none() {
-            NO_HISTORY.clone_into(&mut self.failure_report);
-        }
-        Ok(PollOutcome::Failed(CliError::new(format!(
-            "service {} did not converge: {reason}",
-            service.spec.name
-        ))))
+        messages.push(ProgressMessage::line(id, text.replace('\n', " ")));
     }
 
-    fn report_unhealthy_task(
-        &mut self,
-        obstacles: Option<&ServiceObstacles>,
-        tasks: &[Task],
-    ) -> Option<PollOutcome> {
-        let unhealthy = &obstacles?.unhealthy_tasks;
-        let task = tasks.iter().find(|task| unhealthy.contains(&task.id))?;
-
-        self.failures.latest = Some(task.clone());
-        self.reported_task = None;
-        Some(PollOutcome::Failed(CliError::new(format!(
-            "service {} did not converge: a task stays unhealthy, and keeps running",
-            self.name
-        ))))
-    }
-
-    /// The change stays, so that the operator can move the data to a node that it allows.
-    async fn report_task_apart_from_data(
+    fn draw_success(
         &self,
         service: &Service,
-        tasks: &[Task],
-    ) -> CliResult<Option<PollOutcome>> {
-        let lacks_node =
-            |task: &Task| task.status.state == TaskState::Pending && !task.status.err.is_empty();
-        if !tasks.iter().any(lacks_node) {
-            return Ok(None);
+        progress: &ServiceProgress,
+        messages: &mut Vec<ProgressMessage>,
+    ) {
+        messages.push(if service.spec.mode.is_job() {
+            ProgressMessage::Text("job complete".into())
+        } else if progress.message.is_empty() {
+            ProgressMessage::line("verify", format!("Service {} converged", self.name))
+        } else {
+            ProgressMessage::line("verify", progress.message.clone())
+        });
+    }
+
+    fn describe_rollback(&self) -> String {
+        let reason = self.rollback_reason.as_deref().unwrap_or("it was rolled back");
+        format!("service {} was not updated: {reason}", self.name)
+    }
+
+    fn describe_failure(&self, service: &Service, progress: &ServiceProgress) -> CliError {
+        let ServiceProgress { name, message, repair, .. } = progress;
+        let text = match (progress.cause, &service.update_status) {
+            (Some(ProgressCause::UpdatePaused), Some(status)) => {
+                let is_rollback = status.state == UpdateState::RollbackPaused;
+                let action = if is_rollback { "rollback" } else { "update" };
+                format!("service {action} paused: {}", describe_update(status))
+            }
+            (Some(ProgressCause::Dependency), _) => message.clone(),
+            (Some(ProgressCause::Sidecar), _) => format!("a sidecar does not work: {message}"),
+            _ => format!("service {name} did not converge: {message}"),
+        };
+
+        let text = if repair.is_empty() { text } else { format!("{text}. {repair}") };
+        if self.goal == WaitGoal::Verdict && self.rollback_reason.is_some() {
+            CliError::new(format!("{}\n{text}", self.describe_rollback()))
+        } else {
+            CliError::new(text)
         }
-
-        let obstacles = read_obstacles(service.id.as_str(), self.cli).await?.unwrap_or_default();
-        let mut pending = tasks.iter().filter(|task| lacks_node(task));
-        let Some(task) = pending.find(|task| Some(task.id) == obstacles.task_apart_from_data)
-        else {
-            return Ok(None);
-        };
-
-        Ok(Some(PollOutcome::Failed(CliError::new(format!(
-            "service {} did not converge: {}",
-            service.spec.name, task.status.err
-        )))))
     }
-
-    async fn report_dead_slot(
-        &mut self,
-        obstacles: Option<ServiceObstacles>,
-        is_canary: bool,
-    ) -> CliResult<Option<PollOutcome>> {
-        let dead_slots = obstacles.unwrap_or_default().dead_slots;
-        let Some(slot) = dead_slots.into_iter().find(|slot| slot.is_canary == is_canary) else {
-            return Ok(None);
-        };
-        let Some(mut task) =
-            self.cli.api.find::<Task>(&format!("/tasks/{}", slot.last_task)).await?
-        else {
-            return Ok(None);
-        };
-
-        // A crash that was healed does not explain a dead slot.
-        task.status.restarts = None;
-        self.failure_report = fetch_failure_report(&slot.service, &task, self.cli).await;
-        self.failures.latest = None;
-        let advice = format!("`swarm service update --force {}` starts it again.", slot.service);
-        Ok(Some(PollOutcome::Failed(CliError::new(format!(
-            "service {} did not converge: {NOT_RESTARTED}. {advice}",
-            self.name
-        )))))
-    }
-}
-
-/// Returns the node, the cause and the last log lines of a failed task.
-pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) -> String {
-    // The report omits the host name of a removed node.
-    let node = match task.node_id {
-        Some(id) => cli.api.get::<Node>(&format!("/nodes/{id}")).await.ok(),
-        None => None,
-    };
-    let log = if task.status.container_status.is_some() {
-        let log = tokio::time::timeout(LOG_TIMEOUT, read_tail(task, LOG_LINES, cli)).await;
-        log.unwrap_or_else(|_| Err("the node does not respond".into()))
-            .unwrap_or_else(|error| format!("(could not read the log: {error})"))
-    } else {
-        String::new()
-    };
-
-    let hostname = node.as_ref().map(|node| node.description.hostname.as_str());
-    describe_failure(service, task, hostname, &log)
 }

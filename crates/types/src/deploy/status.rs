@@ -1,7 +1,7 @@
 //! Defines the progress and the history of deployments.
 
-use super::ObjectChange;
-use crate::{ServiceId, TaskId, Timestamp, text_enum::text_enum};
+use super::{ObjectChange, ServiceProgress};
+use crate::{Timestamp, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -45,40 +45,6 @@ impl Outcome {
     #[must_use]
     pub fn is_final(self) -> bool {
         !matches!(self, Self::Deploying | Self::RollingBack)
-    }
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct ServiceProgress {
-    pub name: String,
-    #[serde(rename = "ID")]
-    pub id: Option<ServiceId>,
-    pub phase: ServicePhase,
-    /// The running tasks of the new spec, or the completed tasks of a job.
-    pub ready: u64,
-    pub desired: u64,
-    /// Says what the service waits for, or why it failed.
-    pub message: String,
-    /// The task whose log explains the failure.
-    pub failed_task: Option<TaskId>,
-    /// Whether the constraints exclude the node of a task's data, so that it waits for a move.
-    #[serde(skip_serializing_if = "crate::is_default")]
-    pub is_apart_from_data: bool,
-}
-
-text_enum! {
-    /// `skipped` means that the deployment ended before the turn of the service.
-    #[derive(Default)]
-    ServicePhase as "ServicePhase" {
-        #[default] Waiting = "waiting",
-        Updating = "updating",
-        Canary = "canary",
-        Done = "done",
-        Unchanged = "unchanged",
-        Failed = "failed",
-        RolledBack = "rolled back",
-        Skipped = "skipped",
     }
 }
 

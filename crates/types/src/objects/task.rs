@@ -278,6 +278,12 @@ impl TaskStatus {
         self.is_unready() && self.lacks_port()
     }
 
+    /// Says which port the task lacks, while it [awaits one](Self::awaits_port).
+    #[must_use]
+    pub fn awaited_ports(&self) -> Option<&Listening> {
+        if self.awaits_port() { self.listening.as_deref() } else { None }
+    }
+
     /// Whether the task is kept, and its health check has used up its retries.
     #[must_use]
     pub fn is_failing_check(&self) -> bool {

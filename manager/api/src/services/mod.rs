@@ -4,6 +4,7 @@ pub(crate) mod adopted_mounts;
 mod detected_port;
 pub(crate) mod logs;
 pub(crate) mod plan;
+pub(crate) mod progress;
 pub(crate) mod revisions;
 pub(crate) mod schedules;
 pub(crate) mod tasks;
@@ -172,12 +173,6 @@ pub(crate) fn inspect_canary(context: &Context, request: &ApiRequest, view: &Vie
     let service = resolve::service(view, &request.target)?;
     let traffic = context.status.usage.canary_traffic(&view.state, service);
     json(StatusCode::OK, &canary_status(&view.state, service, crate::now(), traffic.as_deref()))
-}
-
-pub(crate) fn inspect_obstacles(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    require_cluster(&view.state)?;
-    let service = resolve::service(view, &request.target)?;
-    json(StatusCode::OK, &swarm_deploy::find_obstacles(view, service, crate::now()))
 }
 
 pub(crate) async fn promote(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -13,7 +13,8 @@ use swarm_deploy::{diff_revisions, stack_deployment, stack_history, stack_source
 use swarm_summary::stacks::find_stack;
 
 pub(crate) fn deployment(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
-    let deployment = stack_deployment(view, &request.target, parse_number(request, "number")?);
+    let deployment =
+        stack_deployment(view, &request.target, parse_number(request, "number")?, crate::now());
     json(StatusCode::OK, &deployment.ok_or_else(|| not_found("deployment of stack", request))?)
 }
 

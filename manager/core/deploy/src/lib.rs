@@ -24,8 +24,7 @@
 //! - `order.rs` orders the services, and `history/` keeps the revisions.
 //! - `feasibility.rs` refuses a stack with a task that could never start.
 //! - `deployment/` decides the due steps and the verdict.
-//! - `deployment/obstacles.rs` tells each waiting command of the CLI about dead slots, stopped
-//!   dependencies and rejected rotations.
+//! - `deployment/service_progress.rs` gives each waiting command of the CLI its verdict.
 //! - `project/` decides from a survey of the nodes what the mounts of a Compose project become, and
 //!   which images its tags name. It runs before admission.
 

@@ -4,7 +4,7 @@
 //! `seed` has done its work. `db` publishes a port, so its clients now lack a server.
 //!
 //! `CleanExit::judge` is the only rule. The problems of the doctor and the verdict of a deployment
-//! ask it, and the waiting commands of the CLI get its answer in `ServiceObstacles::may_exit`.
+//! ask it, and the waiting commands of the CLI get its answer through `ServiceProgress`.
 //! [`is_recycled`] adds what only the run itself can tell.
 
 use std::time::Duration;

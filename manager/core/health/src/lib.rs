@@ -18,6 +18,7 @@
 //!
 //! # Where to look
 //!
+//! - `progress/` gives the verdict on a change of a service.
 //! - `tally.rs` rates the services, and `reasons.rs` explains a task.
 //! - `clean_exit.rs` decides whether an exit with 0 is a fault, also for deployments and the CLI.
 //! - `alerts/` decides which problems each channel receives, and when.
@@ -33,6 +34,8 @@ mod reasons;
 mod relapses;
 mod slots;
 mod tally;
+
+mod progress;
 
 mod backups;
 mod observations;
@@ -52,6 +55,10 @@ pub use backups::{
 pub use clean_exit::{CleanExit, awaited_conditions, is_recycled, is_stopped_by_client};
 pub use observations::{LoginFailure, LoginOwner, Observations, SlowBackup};
 pub use problem::{Problem, StartTimes};
+pub use progress::{
+    Failure, Observation, ProgressQuery, Selection, Trouble, is_under_way, judge_service,
+    may_execute,
+};
 pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
 pub use rules::{

@@ -12,7 +12,7 @@ use swarm_state::{State, Task};
 use swarm_template::{ellipsis, human};
 use swarm_types::{
     CauseKind, GenericResource, Resources, TaskSpec, TaskState, Timestamp, access::Right,
-    causes::Filter,
+    causes::Filter, readiness::Listening,
 };
 
 const READ_LOG: &str = "Read the log of the task.";
@@ -293,8 +293,24 @@ fn placement_advice(filter: Filter) -> &'static str {
     }
 }
 
+fn explain_missing_port(listening: &Listening) -> Reason {
+    let advice = if !listening.only_loopback.is_empty() {
+        "Make the program listen on 0.0.0.0."
+    } else if listening.missing.needs_any {
+        "Read the log of the task. If it need not listen, add the label \
+         swarm.ready.ignore-ports=all."
+    } else {
+        "Correct the port. If it need not open, name it in the label swarm.ready.ignore-ports."
+    };
+
+    Reason::new(format!("the task {listening}"), advice)
+}
+
 fn explain_phase(state: &State, task: &Task, now: Timestamp) -> Reason {
     match Phase::of(task, state) {
+        Phase::Starting if let Some(listening) = task.status.awaited_ports() => {
+            explain_missing_port(listening)
+        }
         Phase::Failed => Reason::new(
             format!("the task ended in the state {} without an error", task.status.state),
             READ_LOG,

@@ -3,7 +3,7 @@
 use crate::clean_exit::{CleanExit, is_missed, is_recycled};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::waiting::is_slow_start;
+use swarm_planner::{orchestrator::UpdateSettings, waiting::is_slow_start};
 use swarm_specs::{
     is_up_to_date,
     predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable},
@@ -165,11 +165,27 @@ impl Fault {
             _ if is_restarting(state, task, ended, now) => {
                 (FaultKind::Restarting, ended.unwrap_or(task))
             }
+            _ if let Some(kind) = judge_port_wait(state, task, now) => (kind, task),
             _ if is_slow_start(task, now) && task.status.err.is_empty() => (FaultKind::Slow, task),
             _ => return None,
         };
 
         Some(Self { kind, task: Arc::clone(task) })
+    }
+}
+
+/// A program may open its port late, so the wait is only slow until the timeout of the start.
+fn judge_port_wait(state: &State, task: &Task, now: Timestamp) -> Option<FaultKind> {
+    let since = task.awaits_port_since()?;
+    let service = state.service(task.service_id?)?;
+    let restarted_at = task.last_crash_at().unwrap_or_default();
+
+    if now >= UpdateSettings::of(service).start_deadline(task, restarted_at) {
+        Some(FaultKind::Blocked)
+    } else if now.since(since) > ERROR_GRACE {
+        Some(FaultKind::Slow)
+    } else {
+        None
     }
 }
 

@@ -56,7 +56,7 @@ pub fn detail(inputs: &Inputs<'_>, parameters: &Parameters) -> Result<StackDetai
     let name = parameters.require("stack")?;
     let status = find_stack(inputs.view, name)?;
 
-    let mut deployment = stack_deployment(inputs.view, name, None);
+    let mut deployment = stack_deployment(inputs.view, name, None, inputs.now);
     if let Some(Deployment { outcome, services, .. }) = &mut deployment {
         services.retain(|service| {
             *outcome != Outcome::Succeeded && service.phase != ServicePhase::Unchanged

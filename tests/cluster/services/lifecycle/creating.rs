@@ -96,7 +96,7 @@ pub(crate) fn progress_of_a_pending_task(cluster: &Cluster) -> Result<()> {
     let status = child.wait()?;
     shown?;
     let text = fs::read_to_string(&log)?;
-    ensure!(status.success(), "{status}: {text}");
+    ensure!(status.code() == Some(130), "{status}: {text}");
     let id = text_at(&service(cluster, "stuck")?, "/ID").context("no id")?;
     let words = format!(
         "Operation continuing in background.\nUse `swarm service ps {id}` to check progress.\n"

@@ -144,7 +144,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/services/{id}/rollback deployer 400 404
     GET /swarm/services/{id}/autoscale viewer 200 404
     GET /swarm/services/{id}/canary viewer 200 404
-    GET /swarm/services/{id}/obstacles viewer 200 404
+    GET /swarm/services/{id}/progress viewer 200 404
     POST /swarm/services/{id}/promote deployer 400 404
     DELETE /services/{id} deployer 200 404
     GET /networks viewer 200 200

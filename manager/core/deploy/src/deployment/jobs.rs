@@ -1,8 +1,9 @@
 //! Decides what the end of a deployment means for the jobs that have not finished.
 
-use super::{baseline::find_other_author, observation::Observation};
+use super::baseline::find_other_author;
 use crate::{history::revision_of, order::awaits_completion};
 use std::sync::Arc;
+use swarm_health::Observation;
 use swarm_state::{Change, Object, Service, StackDeployment, State};
 use swarm_types::{Timestamp, deploy::ServicePhase};
 

@@ -3,21 +3,26 @@
 
 use super::{
     LeaderTime,
-    observation::{Observation, may_execute},
     waiting::{DeploymentView, has_failed, is_open},
 };
 use std::{borrow::Cow, sync::Arc, time::Duration};
+use swarm_health::{Failure, Observation, is_under_way};
 use swarm_planner::orchestrator::plan_job_cancellation;
 use swarm_specs::predicates::last_end;
-use swarm_state::{Change, DeploymentStep, Object, Service, StackDeployment, State, Task};
-use swarm_types::{FailureAction, RELOAD_LABEL, TaskState, Timestamp, deploy::ServicePhase};
+use swarm_state::{Change, DeploymentStep, Object, Rollout, Service, StackDeployment, State};
+use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long
 /// after the last other service has started.
 const WARM_UP: Duration = Duration::from_secs(30);
-/// In this time an agent clears the error of an earlier reload, or repeats a reload that the engine
-/// has delayed.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or
+/// its tasks have ended for good.
+#[must_use]
+pub fn needs_retry(state: &State, service: &Service) -> bool {
+    let observed = Observation::of(state, service, Timestamp::default());
+    service.is_paused() || !observed.exhausted.is_empty() || !observed.stopped.is_empty()
+}
 
 pub(super) struct Judge<'a> {
     pub(super) state: &'a State,
@@ -48,14 +53,7 @@ impl Judge<'_> {
         } else if service.is_paused() && step.owns_update {
             self.record_failed_update(step, service, ServicePhase::Failed);
         } else if self.have_tasks_failed(step, observed) {
-            step.phase = ServicePhase::Failed;
-            step.message = observed
-                .describe_trouble(self.state)
-                .unwrap_or_else(|| "its tasks keep failing".to_owned());
-            let exhausted = observed.exhausted.first().copied();
-            let failed =
-                exhausted.or(observed.unhealthy_task()).or(observed.last_failure.as_deref());
-            step.failed_task = failed.map(|task| task.id);
+            self.record_failure(step, observed, "its tasks keep failing");
             return stop_job_retries(observed);
         } else if is_open(step.phase)
             || (!observed.is_ready() || self.is_on_probation(observed) || observed.lacks_primary)
@@ -66,6 +64,21 @@ impl Judge<'_> {
         }
 
         Vec::new()
+    }
+
+    /// `fallback` is the message for a service in which nothing has gone wrong.
+    pub(super) fn record_failure(
+        &self,
+        step: &mut DeploymentStep,
+        observed: &Observation<'_>,
+        fallback: &str,
+    ) {
+        let trouble = observed.find_trouble(self.state, self.time.now);
+        let task = trouble.as_ref().and_then(|trouble| trouble.task);
+
+        step.phase = ServicePhase::Failed;
+        step.message = trouble.map_or_else(|| fallback.to_owned(), |trouble| trouble.reason.text);
+        step.failed_task = task.or(observed.last_failure.as_ref().map(|task| task.id));
     }
 
     fn advance_phase(&self, step: &mut DeploymentStep, observed: &Observation<'_>) -> Vec<Change> {
@@ -110,10 +123,7 @@ impl Judge<'_> {
     }
 
     fn is_stable(&self, step: &DeploymentStep, observed: &Observation<'_>) -> bool {
-        // A reload changes tasks that have run for long.
-        let reloads = step.owns_update
-            && observed.service.current.spec.labels.contains_key(RELOAD_LABEL)
-            && observed.desired > 0;
+        let reloads = step.owns_update && observed.reloads();
 
         let mut since = observed.running_since;
         if reloads {
@@ -123,7 +133,9 @@ impl Judge<'_> {
             since = since.max(self.time.leader_since);
         }
 
-        self.time.now >= since.after(observed.monitor()) && !self.is_on_probation(observed)
+        self.time.now >= since.after(observed.monitor())
+            && !self.is_on_probation(observed)
+            && observed.awaits_port_report_until(self.state, self.time.now).is_none()
     }
 
     /// Whether a slot has failed during the deployment, and has not run for long enough since.
@@ -133,29 +145,17 @@ impl Judge<'_> {
 
     /// During an update, its policy decides how many failures are too many.
     fn have_tasks_failed(&self, step: &DeploymentStep, observed: &Observation<'_>) -> bool {
-        if observed.service.is_updating() || observed.is_ready() {
+        if observed.service.is_updating() {
             return false;
-        }
-        if observed.unready.iter().any(|task| task.status.has_failed_reload()) {
-            return self.time.now
-                >= step.started_at.max(self.time.leader_since).after(RELOAD_TIMEOUT);
-        }
-
-        // The attempt of a job that is under way may still succeed.
-        if observed.service.job.is_some() && observed.unready.iter().any(|task| is_under_way(task))
-        {
-            return false;
-        }
-        if !observed.exhausted.is_empty() {
-            return true;
         }
 
         let now = self.time.now;
         let not_before = step.started_at.max(self.time.leader_since);
-        let failed_at = match (observed.unhealthy_task(), observed.crashed_at) {
-            (Some(task), _) if task.stays_unhealthy(not_before, now) => now,
-            (_, Some(crashed_at)) => crashed_at,
-            _ => return false,
+        let failed_at = match observed.find_failure(not_before, now) {
+            None => return false,
+            Some(Failure::ReloadFailed | Failure::NotRestarted) => return true,
+            Some(Failure::Unhealthy) => now,
+            Some(Failure::Crashing(crashed_at)) => crashed_at,
         };
 
         let mut others = self.deployment.steps.iter().filter(|other| other.name != step.name);
@@ -196,6 +196,23 @@ impl Judge<'_> {
                 (is_cause, task.updated_at)
             })
             .map(|task| task.id);
+    }
+
+    /// Returns the changes that end the updates whose new tasks do not listen at the timeout. The
+    /// planner then rolls them back or pauses them, which fails their steps.
+    pub(super) fn expire_port_waits(&self) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for observed in self.view.observations.values() {
+            let Some(rollout) = &observed.service.rollout else { continue };
+            if rollout.has_timed_out || !observed.unready.iter().any(|task| task.awaits_port()) {
+                continue;
+            }
+
+            let rollout = Some(Rollout { has_timed_out: true, ..rollout.clone() });
+            let service = Service { rollout, ..observed.service.clone() };
+            changes.push(Change::update(Object::Service(Arc::new(service))));
+        }
+        changes
     }
 
     /// The timeout rests while a canary waits or a migration runs, and during the delays that an
@@ -242,13 +259,4 @@ pub(super) fn stop_job_retries(observed: &Observation<'_>) -> Vec<Change> {
 
     let retries = observed.unready.iter().filter(|task| !is_under_way(task));
     retries.map(|&task| plan_job_cancellation(task)).collect()
-}
-
-/// Without a restart delay, a task is desired to run from its creation. It can then be stopped
-/// until its agent reports the start.
-fn is_under_way(task: &Task) -> bool {
-    may_execute(task)
-        && (task.failures.is_empty()
-            || task.has_restart_delay()
-            || task.status.state >= TaskState::Starting)
 }

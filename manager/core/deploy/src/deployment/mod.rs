@@ -1,22 +1,20 @@
-//! Runs a deployment: `start.rs` accepts it, `observation.rs` reads the tasks, `judgement.rs`
-//! decides how each service has fared, `steps.rs` writes what is due, and `verdict.rs` ends it.
+//! Runs a deployment: `start.rs` accepts it, `judgement.rs` decides how each service has fared,
+//! `steps.rs` writes what is due, and `verdict.rs` ends it.
 
 mod baseline;
-mod global_nodes;
 mod jobs;
 mod judgement;
-mod observation;
-mod obstacles;
 mod progress;
+mod service_progress;
 mod start;
 mod steps;
 mod takeover;
 mod verdict;
 mod waiting;
 
-pub use observation::needs_retry;
-pub use obstacles::find_obstacles;
+pub use judgement::needs_retry;
 pub use progress::stack_deployment;
+pub use service_progress::service_progress;
 pub use start::{DeploymentOptions, start_deployment};
 pub use steps::{StackWriter, advance_deployment};
 pub use takeover::takes_over;

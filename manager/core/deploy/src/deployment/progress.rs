@@ -2,28 +2,36 @@
 
 use super::{
     jobs::describe_awaited_run,
-    observation::Observation,
-    obstacles::find_task_apart_from_data,
     waiting::{DeploymentView, is_open},
 };
 use crate::history::{count_of, revision_of, visible_stack};
 use std::borrow::Cow;
 use swarm_access::View;
-use swarm_health::Reason;
+use swarm_health::{Observation, Reason, Trouble};
 use swarm_planner::canary::{canary_count, canary_tasks};
 use swarm_specs::predicates::{is_desired, last_end};
 use swarm_state::{DeploymentStep, Service, Stack, State};
-use swarm_types::deploy::{Deployment, Outcome, ServicePhase, ServiceProgress};
+use swarm_types::{
+    Timestamp,
+    deploy::{Deployment, Outcome, ProgressCause, ServicePhase, ServiceProgress},
+};
 
 /// Returns the deployment with this number, or the newest. Only the newest lists its services.
 #[must_use]
-pub fn stack_deployment(view: &View, name: &str, number: Option<u64>) -> Option<Deployment> {
+pub fn stack_deployment(
+    view: &View,
+    name: &str,
+    number: Option<u64>,
+    now: Timestamp,
+) -> Option<Deployment> {
     let stack = visible_stack(view, name)?;
     let mut deployment = match number.filter(|number| *number != stack.deployment.number) {
         Some(number) => {
             stack.former_deployments.iter().find(|former| former.number == number)?.clone()
         }
-        None => Deployment { services: describe_services(&view.state, stack), ..summarize(stack) },
+        None => {
+            Deployment { services: describe_services(&view.state, stack, now), ..summarize(stack) }
+        }
     };
 
     if !deployment.outcome.is_final()
@@ -51,7 +59,7 @@ pub(super) fn summarize(Stack { deployment, revisions, .. }: &Stack) -> Deployme
     }
 }
 
-fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
+fn describe_services(state: &State, stack: &Stack, now: Timestamp) -> Vec<ServiceProgress> {
     let deployment = &stack.deployment;
     let view = DeploymentView::new(state, stack);
     let describe = |step: &DeploymentStep| {
@@ -62,7 +70,23 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
         let is_taken_back = step.phase == ServicePhase::Done
             && matches!(deployment.outcome, Outcome::RollingBack | Outcome::RolledBack);
 
+        let trouble = match observed {
+            Some(observed)
+                if matches!(step.phase, ServicePhase::Updating | ServicePhase::Failed) =>
+            {
+                observed.find_trouble(state, now)
+            }
+            _ => None,
+        };
+
         let progress = ServiceProgress {
+            cause: trouble.as_ref().map(|trouble| trouble.cause),
+            repair: match &trouble {
+                Some(trouble) if step.phase == ServicePhase::Failed => {
+                    trouble.reason.advice.to_owned()
+                }
+                _ => String::new(),
+            },
             name: step.name.clone(),
             id: step.baseline.map(|baseline| baseline.id),
             phase: if is_taken_back { ServicePhase::RolledBack } else { step.phase },
@@ -71,7 +95,7 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
             message: match step.phase {
                 ServicePhase::Waiting => view.describe_wait(step).unwrap_or_default(),
                 ServicePhase::Updating if !deployment.outcome.is_final() => {
-                    observed.map(|observed| describe_update(state, observed)).unwrap_or_default()
+                    observed.map(|observed| describe_update(observed, trouble)).unwrap_or_default()
                 }
                 ServicePhase::Canary => "waits for the promotion of its canary".to_owned(),
                 ServicePhase::Done | ServicePhase::Unchanged
@@ -82,18 +106,8 @@ fn describe_services(state: &State, stack: &Stack) -> Vec<ServiceProgress> {
                 _ => step.message.clone(),
             },
             failed_task: step.failed_task.or_else(|| Some(observed?.last_failure.as_ref()?.id)),
-            is_apart_from_data: false,
+            ..ServiceProgress::default()
         };
-
-        // The step stays open, because a rollback of the constraint would forbid the move.
-        if deployment.outcome == Outcome::Deploying
-            && step.phase == ServicePhase::Updating
-            && let Some(observed) = observed
-            && let Some(task) = find_task_apart_from_data(state, observed.service)
-        {
-            let message = task.status.err.clone();
-            return ServiceProgress { message, is_apart_from_data: true, ..progress };
-        }
 
         match observed {
             Some(observed)
@@ -137,9 +151,9 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
     ServiceProgress { ready: running.min(desired), desired, message, ..progress }
 }
 
-fn describe_update(state: &State, observed: &Observation<'_>) -> String {
-    match observed.describe_trouble(state) {
-        Some(trouble) if observed.lacks_primary => trouble,
+fn describe_update(observed: &Observation<'_>, trouble: Option<Trouble>) -> String {
+    match trouble {
+        Some(trouble) if trouble.cause == ProgressCause::NoPrimary => trouble.reason.text,
         _ if observed.is_ready() && !observed.probation.is_zero() => {
             let seconds = observed.probation.as_secs();
             format!("a task has failed; verifying for {seconds} s that the tasks are stable")
@@ -148,6 +162,6 @@ fn describe_update(state: &State, observed: &Observation<'_>) -> String {
         None if observed.service.is_paused() => {
             "the paused update resumes when its new tasks run".to_owned()
         }
-        trouble => trouble.unwrap_or_default(),
+        trouble => trouble.map(|trouble| trouble.reason.text).unwrap_or_default(),
     }
 }

@@ -2,7 +2,6 @@
 
 use super::{
     jobs::cancel_jobs,
-    observation::Observation,
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
 };
@@ -10,6 +9,7 @@ use crate::history::{
     History, baseline_of, current_payload_versions, former_count, stack_services, without_canaries,
 };
 use std::sync::Arc;
+use swarm_health::Observation;
 use swarm_state::{
     Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State,
 };

@@ -5,7 +5,6 @@ use super::{
     baseline::{find_other_author, staged_revision_index},
     jobs::awaited_runs,
     judgement::{Judge, stop_job_retries},
-    observation::Observation,
     takeover::takes_over,
     verdict::{fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
@@ -14,6 +13,7 @@ use crate::history::{
     baseline_of, count_of, is_deployed, kept_version, revision_of, rotate_service, with_count,
 };
 use std::{sync::Arc, time::Duration};
+use swarm_health::Observation;
 use swarm_state::{
     Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment,
     State, Table, Task,
@@ -122,6 +122,16 @@ fn run_round<W: StackWriter>(
     if let Some(step) = fatal_step
         && (is_finished || !deployment.is_rollback)
     {
+        // The command returns when the former spec serves again.
+        let is_returning = step.phase == ServicePhase::RolledBack
+            && view
+                .observations
+                .get(&*step.name)
+                .is_some_and(|observed| observed.service.is_updating() && !observed.is_ready());
+        if is_returning && deployment.fallback.is_none() && !judge.has_timed_out() {
+            return Ok(());
+        }
+
         writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
     } else if is_finished
         && awaited_runs(&state, &deployment).next().is_some()
@@ -135,14 +145,17 @@ fn run_round<W: StackWriter>(
     } else if deployment.steps.iter().any(is_due) {
         begin_steps(writer, &mut stack.deployment, is_due, time.now)?;
     } else if judge.has_timed_out() {
+        // The planner gets a further timeout to act, and needs a moment.
+        let expiries = judge.expire_port_waits();
+        if !expiries.is_empty() {
+            stack.deployment.progressed_at = time.now;
+            return writer.add(Vec::new(), expiries);
+        }
+
         let message = format!("no progress within {} s", deployment.timeout_seconds);
         for step in stack.deployment.steps.iter_mut().filter(|step| is_open(step.phase)) {
             let Some(observed) = view.observations.get(&*step.name) else { continue };
-            step.phase = ServicePhase::Failed;
-            step.message = observed
-                .describe_trouble(&state)
-                .unwrap_or_else(|| "its tasks are not ready".to_owned());
-            step.failed_task = observed.last_failure.as_ref().map(|task| task.id);
+            judge.record_failure(step, observed, "its tasks are not ready");
             writer.add(Vec::new(), stop_job_retries(observed))?;
         }
 

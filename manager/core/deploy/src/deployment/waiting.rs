@@ -1,11 +1,11 @@
 //! Decides what a service waits for before its step.
 
-use super::observation::Observation;
 use crate::{
     history::{revision_of, stack_services},
     order::{DependencyGraph, awaits_completion},
 };
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_health::Observation;
 use swarm_specs::predicates::is_on_node;
 use swarm_state::{DeploymentStep, Stack, State, Task};
 use swarm_types::{

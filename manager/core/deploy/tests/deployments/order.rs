@@ -103,7 +103,7 @@ fn a_newer_deployment_waits_for_a_running_migration() {
         let number = world.deployment().number;
         world.start(next, Service);
         assert_eq!(
-            stack_deployment(&world.view(), "shop", Some(number)).unwrap().outcome,
+            stack_deployment(&world.view(), "shop", Some(number), world.now()).unwrap().outcome,
             Outcome::Superseded
         );
         world.run_for(60);

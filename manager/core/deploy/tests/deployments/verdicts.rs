@@ -118,7 +118,9 @@ fn the_client_of_a_removed_stack_does_not_get_the_verdict_of_its_successor() {
     world.remove("web");
     world.remove_stack();
     assert_eq!(world.deploy("web=1"), "succeeded");
-    assert!(swarm_deploy::stack_deployment(&world.view(), "shop", Some(number)).is_none());
+    assert!(
+        swarm_deploy::stack_deployment(&world.view(), "shop", Some(number), world.now()).is_none()
+    );
 }
 
 #[test]

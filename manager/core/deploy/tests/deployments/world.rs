@@ -2,11 +2,13 @@
 //!
 //! `bad` exits a second after its start, and `unhealthy` fails before it runs. `brief` exits
 //! with 0. `slow` needs a minute to become healthy or to complete, and `stuck` never does either.
+//! `deaf` listens on another port than its service needs, and `late` opens that port after a minute.
 
 use serde_json::json;
 use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 use swarm_access::{Principal, View};
 use swarm_deploy::*;
+use swarm_health::{ProgressQuery, Selection};
 use swarm_planner::{
     Planner,
     commands::{new_service, remove_service, update_service_with},
@@ -372,7 +374,10 @@ impl World {
             }
             self.tick();
         }
-        panic!("the condition never holds: {:#?}", self.deployment());
+        panic!(
+            "the condition never holds: {:#?}",
+            stack_deployment(&self.view(), "shop", None, self.now())
+        );
     }
 
     pub(crate) fn run_for(&mut self, seconds: u64) {
@@ -413,8 +418,8 @@ impl World {
             } else {
                 task.status.err.clone()
             };
-            let reports =
-                [(task.id, TaskStatus { state, container_status, err, ..task.status.clone() })];
+            let status = TaskStatus { state, container_status, err, ..task.status.clone() };
+            let reports = [(task.id, self.add_ports(task, status))];
             self.apply(
                 Actor::Agent,
                 record_statuses(
@@ -442,6 +447,18 @@ impl World {
         self.advance();
     }
 
+    fn add_ports(&self, task: &Task, status: TaskStatus) -> TaskStatus {
+        let image = image_of(&self.state.spec(task.spec).expect("a template").template);
+        let uptime = task.running_since.map_or(0, |since| self.now().since(since).as_secs());
+
+        match image {
+            _ if status.state != TaskState::Running => status,
+            "deaf" => swarm_fixtures::listening(81, 80, status),
+            "late" => swarm_fixtures::listening(81, if uptime < 60 { 80 } else { 81 }, status),
+            _ => status,
+        }
+    }
+
     fn next_state(&self, task: &Task) -> TaskState {
         let image = image_of(&self.state.spec(task.spec).expect("a template").template);
         let is_job = task.job_iteration.is_some();
@@ -465,16 +482,26 @@ impl World {
         View { state: self.state.clone(), principal: Principal::local() }
     }
 
-    pub(crate) fn obstacles(&self, name: &str) -> ServiceObstacles {
-        find_obstacles(
-            &self.view(),
-            self.state.service_named(name).expect("the service exists"),
-            self.time.now,
-        )
+    pub(crate) fn now(&self) -> Timestamp {
+        self.time.now
+    }
+
+    /// Returns the verdict for a command that has changed the service at `since`.
+    pub(crate) fn progress(&self, name: &str, since: Timestamp) -> ServiceProgress {
+        let query = ProgressQuery { selection: Selection::CurrentSpec, since, now: self.now() };
+        let service = self.state.service_named(name).expect("the service exists");
+        service_progress(&self.view(), service, query)
+    }
+
+    /// Waits as such a command does, from now on.
+    pub(crate) fn await_verdict(&mut self, name: &str) -> ServiceProgress {
+        let since = self.now();
+        self.run_until(|world| world.progress(name, since).phase != ServicePhase::Updating);
+        self.progress(name, since)
     }
 
     pub(crate) fn deployment(&self) -> Deployment {
-        stack_deployment(&self.view(), "shop", None).expect("a deployment")
+        stack_deployment(&self.view(), "shop", None, self.now()).expect("a deployment")
     }
 
     pub(crate) fn images(&self) -> String {

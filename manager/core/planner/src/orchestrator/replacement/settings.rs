@@ -10,7 +10,7 @@ use swarm_specs::{
     service_status::replicas,
 };
 use swarm_state::{Service, State, Task};
-use swarm_types::{FailureAction, HealthConfig, Timestamp};
+use swarm_types::{FailureAction, HealthConfig, Timestamp, readiness::read_ready_timeout};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ pub struct UpdateSettings {
     pub(crate) max_failure_ratio: f32,
     pub start_first: bool,
     /// A new task must run within this time.
-    pub(crate) progress_timeout: Duration,
+    pub progress_timeout: Duration,
 }
 
 impl UpdateSettings {
@@ -69,7 +69,8 @@ impl UpdateSettings {
             start_first: starts_first(service),
             // The old task may take two periods: one for its open requests, and one after its stop
             // signal.
-            progress_timeout: PROGRESS_DEADLINE
+            progress_timeout: read_ready_timeout(&spec.labels)
+                .unwrap_or(PROGRESS_DEADLINE)
                 .max(grace.saturating_mul(2))
                 .saturating_add(start_time)
                 .saturating_add(grace),
@@ -93,13 +94,20 @@ impl UpdateSettings {
     /// Returns the time by which the task must run and be healthy. It counts from the start of this
     /// leadership at the earliest.
     pub(crate) fn progress_deadline(self, task: &Task, planning: &PlanningPass<'_>) -> Timestamp {
+        let of_start = self.start_deadline(task, planning.leader_since);
+        task.unhealthy_deadline(planning.leader_since).unwrap_or(of_start)
+    }
+
+    /// Returns the time by which a new task must be ready. It counts from `not_before` at the
+    /// earliest.
+    #[must_use]
+    pub fn start_deadline(self, task: &Task, not_before: Timestamp) -> Timestamp {
         // The agent gives the first start on new data a time of its own.
         let container = task.status.container_status.as_ref();
         let first_start = container.map_or(0, |container| container.first_start_seconds);
         let timeout = self.progress_timeout.saturating_add(Duration::from_secs(first_start.into()));
 
-        let of_start = task.created_at.max(planning.leader_since).after(timeout);
-        task.unhealthy_deadline(planning.leader_since).unwrap_or(of_start)
+        task.created_at.max(not_before).after(timeout)
     }
 
     pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {

@@ -70,7 +70,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         let early_end =
             last_end(task).filter(|ended| is_desired(task) && is_early(ended, settings));
         let is_overdue = if is_own {
-            settings.is_overdue(task, pass.planning)
+            settings.is_overdue(task, pass.planning) || rollout.has_timed_out && task.awaits_port()
         } else {
             is_unhealthy(pass, task, settings)
         };
@@ -116,6 +116,10 @@ pub(super) fn overdue_reason(
         let seconds = UNHEALTHY_GRACE.as_secs();
         let text = format!("because task {} has failed its health check for {seconds} s", task.id);
         return FailureReason::of_task(task, text);
+    }
+
+    if let Some(listening) = task.status.awaited_ports() {
+        return FailureReason::of_task(task, format!("because task {} {listening}", task.id));
     }
 
     let tasks = pass.tasks(SlotKey::of(task));

@@ -1,4 +1,4 @@
-//! Decides on which nodes a deployment expects the tasks of a global service.
+//! Decides on which nodes a verdict expects the tasks of a global service.
 //!
 //! For example, `proxy` runs on the nodes with the label `edge`. If one of two is down, the other
 //! one gives the verdict. If both are down, the service still needs one task, as a replica without

@@ -1,12 +1,16 @@
 //! Summarizes the tasks of a service's current spec, slot by slot.
 
 use super::global_nodes::GlobalNodes;
-use std::{borrow::Cow, collections::BTreeMap, time::Duration};
-use swarm_health::{
-    CleanExit, Reason, awaited_conditions, is_recycled, is_stopped_by_client, probation,
+use crate::{CleanExit, awaited_conditions, is_recycled, is_stopped_by_client, probation};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
+use swarm_planner::canary::canary_count;
 use swarm_specs::{
-    is_up_to_date,
+    defaults::UPDATE_MONITOR,
+    has_current_spec, is_up_to_date,
     predicates::{ended_by_itself, is_desired, is_unschedulable, last_end},
     service_status::{job_size, replicas},
 };
@@ -14,60 +18,88 @@ use swarm_state::{Service, State, Task, has_probed_primary};
 use swarm_types::{NodeId, TaskState, Timestamp, restart::RestartRules};
 
 /// A slot with this many failures is in a crash loop.
-const CRASH_LOOP_FAILURES: u64 = 3;
-/// Docker's default.
-const MONITOR: Duration = Duration::from_secs(5);
+pub(super) const CRASH_LOOP_FAILURES: u64 = 3;
 /// A program that has run this long is a server, whatever its spec says.
 const SERVER_UPTIME_MIN: Duration = Duration::from_secs(600);
 
-/// Whether a deployment acts on the service even if its spec is unchanged: its update is paused, or
-/// its tasks have ended for good.
-#[must_use]
-pub fn needs_retry(state: &State, service: &Service) -> bool {
-    let observed = Observation::of(state, service, Timestamp::default());
-    service.is_paused() || !observed.exhausted.is_empty() || !observed.stopped.is_empty()
+/// The tasks of a service that give the verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Selection<'s> {
+    /// The replicas with the current spec.
+    CurrentSpec,
+    /// The extra tasks of a canary.
+    Canary,
+    /// The replicas beside a canary, whatever their spec.
+    Stable,
+    /// The slots that a drain or a move has stopped, whatever their spec.
+    Slots(&'s BTreeSet<u64>),
+}
+
+impl Selection<'_> {
+    fn includes(self, state: &State, task: &Task) -> bool {
+        match self {
+            Self::CurrentSpec => is_up_to_date(state, task),
+            Self::Canary => task.is_canary() && has_current_spec(state, task),
+            Self::Stable => !task.is_canary(),
+            Self::Slots(numbers) => numbers.contains(&task.slot),
+        }
+    }
 }
 
 /// The tasks of each slot, oldest first. The node identifies the slot of a global service.
 type Slots<'a> = BTreeMap<(u64, Option<NodeId>), Vec<&'a Task>>;
 
-pub(super) struct Observation<'a> {
-    pub(super) service: &'a Service,
-    pub(super) desired: u64,
+pub struct Observation<'a> {
+    pub service: &'a Service,
+    /// The replicas get the current spec only after the promotion of a canary.
+    awaits_promotion: bool,
+    pub desired: u64,
     /// The slots whose task runs and is healthy, or has completed for good or for this period.
-    pub(super) ready: u64,
+    pub ready: u64,
     /// The ready slots without a running task. They need no sidecar.
     completed: u64,
+    /// The tasks of the other ready slots.
+    pub(super) running: Vec<&'a Task>,
     /// The slots whose container has started.
-    pub(super) started: u64,
+    pub started: u64,
     /// The desired tasks of the slots that are not ready.
-    pub(super) unready: Vec<&'a Task>,
+    pub unready: Vec<&'a Task>,
     /// The tasks that have failed or lost their node, and that the restart policy does not replace.
-    pub(super) exhausted: Vec<&'a Task>,
+    pub exhausted: Vec<&'a Task>,
     /// The tasks that have exited with 0 for good, and that probably were servers. They count as
     /// ready, and a step starts them again.
-    pub(super) stopped: Vec<&'a Task>,
-    pub(super) last_failure: Option<Cow<'a, Task>>,
+    pub stopped: Vec<&'a Task>,
+    pub last_failure: Option<Cow<'a, Task>>,
     /// The time of the last failure in a crash loop.
-    pub(super) crashed_at: Option<Timestamp>,
+    pub crashed_at: Option<Timestamp>,
     /// The time since which all running tasks have run.
-    pub(super) running_since: Timestamp,
+    pub running_since: Timestamp,
     /// The longest time that a ready slot must run because it has failed. Zero if none has.
-    pub(super) probation: Duration,
+    pub probation: Duration,
     /// The time at which all those slots will have run for long enough.
-    pub(super) probation_end: Timestamp,
+    pub probation_end: Timestamp,
     /// The last time at which a slot became ready. A restart does not count.
-    pub(super) progressed_at: Timestamp,
+    pub progressed_at: Timestamp,
     /// The service has `swarm.primary`, and its name leads to none of its running tasks.
-    pub(super) lacks_primary: bool,
+    pub lacks_primary: bool,
     /// The service is global, and its current spec runs nowhere, because no node that matches it
     /// accepts a new task.
-    pub(super) lacks_node: bool,
+    pub lacks_node: bool,
 }
 
 impl<'a> Observation<'a> {
     /// Ignores the failures up to `since`, except for a probation that has not ended by then.
-    pub(super) fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
+    #[must_use]
+    pub fn of(state: &'a State, service: &'a Service, since: Timestamp) -> Self {
+        Self::of_selection(state, service, Selection::CurrentSpec, since)
+    }
+
+    pub(super) fn of_selection(
+        state: &'a State,
+        service: &'a Service,
+        selection: Selection<'_>,
+        since: Timestamp,
+    ) -> Self {
         let primary =
             state.primary_of(&service.current.spec).map(|primary| Self::of(state, primary, since));
         let counted = primary.as_ref().map_or(service, |primary| primary.service);
@@ -99,9 +131,22 @@ impl<'a> Observation<'a> {
             None => replicas(counted),
         };
 
+        let desired = match selection {
+            Selection::Slots(numbers) => {
+                slots.retain(|(number, _), _| numbers.contains(number));
+                slots.len() as u64
+            }
+            Selection::Canary => canary_count(service),
+            Selection::CurrentSpec | Selection::Stable => {
+                desired.saturating_sub(primary.map_or(0, |primary| primary.completed))
+            }
+        };
+
         let mut observation = Self {
             service,
-            desired: desired.saturating_sub(primary.map_or(0, |primary| primary.completed)),
+            awaits_promotion: selection == Selection::CurrentSpec && service.canary.is_some(),
+            desired,
+            running: Vec::new(),
             completed: 0,
             ready: 0,
             started: 0,
@@ -123,8 +168,8 @@ impl<'a> Observation<'a> {
             // After the return to an earlier spec, the updater runs it again. The end of its
             // earlier task is no verdict on that run.
             let awaits_update = service.job.is_none()
-                && tasks.last().is_some_and(|task| !is_up_to_date(state, task));
-            tasks.retain(|task| is_up_to_date(state, task));
+                && tasks.last().is_some_and(|task| !selection.includes(state, task));
+            tasks.retain(|task| selection.includes(state, task));
             if !awaits_update || tasks.iter().any(|task| is_desired(task)) {
                 observation.add_slot(state, &tasks, since);
             }
@@ -192,6 +237,7 @@ impl<'a> Observation<'a> {
             self.completed += u64::from(!runs(task));
             self.started += 1;
             if runs(task) {
+                self.running.push(task);
                 self.running_since = self.running_since.max(ready_at);
 
                 let has_failed = failed().next().is_some() || inherited().next().is_some();
@@ -276,7 +322,8 @@ impl<'a> Observation<'a> {
 
     /// Returns the task that has failed its health check for the longest time. The exit code alone
     /// decides about a job.
-    pub(super) fn unhealthy_task(&self) -> Option<&'a Task> {
+    #[must_use]
+    pub fn unhealthy_task(&self) -> Option<&'a Task> {
         if self.service.job.is_some() {
             return None;
         }
@@ -316,16 +363,19 @@ impl<'a> Observation<'a> {
     }
 
     /// Whether a service that is no job counts as ready without a running task.
-    pub(super) fn has_exited(&self) -> bool {
+    #[must_use]
+    pub fn has_exited(&self) -> bool {
         self.service.job.is_none() && self.completed > 0 && self.completed == self.ready
     }
 
-    pub(super) fn is_ready(&self) -> bool {
-        self.ready >= self.desired && self.service.canary.is_none()
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.ready >= self.desired && !self.awaits_promotion
     }
 
     /// Whether tasks are on their way, and none has failed or lacks a node.
-    pub(super) fn is_starting(&self) -> bool {
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
         let has_trouble =
             self.unready.iter().any(|task| is_unschedulable(task) || !task.failures.is_empty());
 
@@ -338,37 +388,21 @@ impl<'a> Observation<'a> {
     }
 
     /// Whether a container of the job runs or is about to run. A restart delay does not count.
-    pub(super) fn is_running_job(&self) -> bool {
+    #[must_use]
+    pub fn is_running_job(&self) -> bool {
         self.service.job.is_some()
             && (self.is_starting() || self.unready.iter().any(|task| may_execute(task)))
     }
 
     /// Returns how long a task must run before it counts as a success.
-    pub(super) fn monitor(&self) -> Duration {
+    #[must_use]
+    pub fn monitor(&self) -> Duration {
         let nanos =
             self.service.current.spec.update_config.as_ref().and_then(|config| config.monitor);
         nanos
             .and_then(|nanos| u64::try_from(nanos).ok())
             .filter(|nanos| *nanos > 0)
-            .map_or(MONITOR, Duration::from_nanos)
-    }
-
-    /// Says why the service is not ready. `None` if nothing has gone wrong.
-    pub(super) fn describe_trouble(&self, state: &State) -> Option<String> {
-        if self.is_ready() && self.lacks_primary {
-            return Some("no task passes the probe of swarm.primary".to_owned());
-        }
-
-        if self.lacks_node {
-            return Some("none of its nodes is available".to_owned());
-        }
-
-        let blocked = self.unready.iter().find(|task| !task.status.err.is_empty());
-        let task = self.exhausted.first().or(blocked).copied();
-        let task = task.or(self.unhealthy_task()).or(self.last_failure.as_deref());
-        task.map(|task| Reason::of_fault(state, task, task.updated_at).text)
-            .filter(|text| !text.is_empty())
-            .or_else(|| find_held_stop(state, self.service))
+            .map_or(UPDATE_MONITOR, Duration::from_nanos)
     }
 }
 
@@ -377,13 +411,9 @@ fn run_time(ended: &Task, since: Timestamp) -> Duration {
     ended.up_since().map_or(Duration::ZERO, |start| ended.updated_at.since(start.max(since)))
 }
 
-/// Says why a member of the service does not stop yet.
-pub(super) fn find_held_stop(state: &State, service: &Service) -> Option<String> {
-    state.tasks_of_service(service.id).filter_map(|task| task.held_stop()).min().map(str::to_owned)
-}
-
 /// Whether the agent may run the container of a job's task at this moment.
-pub(super) fn may_execute(task: &Task) -> bool {
+#[must_use]
+pub fn may_execute(task: &Task) -> bool {
     task.effective_desired_state() == TaskState::Complete
         && !task.status.state.is_terminal()
         && !is_unschedulable(task)

@@ -1,137 +1,73 @@
-//! Judges one service outside a deployment, for every command that waits: an update, a scaling, a
-//! rollback, a rotation, a move or a drain.
+//! Completes the verdict on one service with what its stack knows: the services that it depends on.
 
-use super::{
-    observation::{Observation, find_held_stop},
-    waiting::has_begun,
-};
+use super::waiting::has_begun;
 use crate::history::revision_of;
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
-use swarm_health::{CleanExit, slot_holders};
-use swarm_specs::{
-    is_up_to_date,
-    predicates::{is_desired, is_unschedulable},
-    service_status::replicas,
-};
+use swarm_health::{Observation, ProgressQuery, judge_service};
+use swarm_specs::predicates::is_unschedulable;
 use swarm_state::{Service, StackRevision, State, Task};
 use swarm_types::{
-    Availability, CauseKind, NodeState, PayloadVersionId, TaskId, TaskState, Timestamp,
+    PayloadVersionId, TaskState, Timestamp,
     access::stack_of,
-    causes::Filter,
     deploy::{
-        DeadSlot, Dependency, DependencyCondition, Outcome, ServiceObstacles, ServicePhase,
-        UnmetDependency,
+        Dependency, DependencyCondition, Outcome, ProgressCause, ServicePhase, ServiceProgress,
     },
 };
 
 /// A restarted task of a dependency counts after this time, which is Docker's monitor period.
 const RESTART_PROBATION: Duration = Duration::from_secs(5);
+/// Covers the recovery of a database and its first health check.
+const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Returns the verdict for a command that waits for the service.
 #[must_use]
-pub fn find_obstacles(view: &View, service: &Service, now: Timestamp) -> ServiceObstacles {
-    let state = &view.state;
-    let primary = state
-        .primary_of(&service.current.spec)
-        .map(|primary| &**primary)
-        .filter(|primary| view.shows_service(primary));
+pub fn service_progress(
+    view: &View,
+    service: &Service,
+    query: ProgressQuery<'_>,
+) -> ServiceProgress {
+    let progress = ServiceProgress {
+        rejected_payloads: list_rejected_payloads(&view.state, service),
+        ..judge_service(view, service, query)
+    };
+    if progress.cause.is_some() {
+        return progress;
+    }
 
+    let unmet = find_unmet_dependencies(view, service, query.now);
+    if unmet.is_empty() {
+        return progress;
+    }
+
+    let running_since = Observation::of(&view.state, service, query.since).running_since;
+    let may_start = unmet.iter().all(|dependency| dependency.is_starting)
+        && query.now.since(query.since.max(running_since)) < DEPENDENCY_TIMEOUT;
+    ServiceProgress {
+        phase: if may_start { ServicePhase::Updating } else { ServicePhase::Failed },
+        cause: Some(ProgressCause::Dependency),
+        message: Vec::from_iter(unmet.into_iter().map(|dependency| dependency.message)).join("\n"),
+        ..progress
+    }
+}
+
+fn list_rejected_payloads(state: &State, service: &Service) -> Vec<String> {
     let is_rejected = |own: &PayloadVersionId| {
         let current = state.current_payload_version(own.payload);
         let newest = PayloadVersionId::selected(own.payload, &service.newest_payload_versions);
         own.number < current && current <= newest.number
     };
+
     let payloads = service.current.spec.task_template.payloads(&service.current.payload_versions);
-
-    ServiceObstacles {
-        dead_slots: primary
-            .into_iter()
-            .chain([service])
-            .flat_map(|service| find_dead_slots(state, service))
-            .collect(),
-        dependencies: find_unmet_dependencies(view, service, now),
-        rejected_payloads: payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect(),
-        may_exit: Some(!CleanExit::of_service(state, service).is_fault()),
-        held_stop: find_held_stop(state, service),
-        unhealthy_tasks: find_unhealthy_tasks(state, service, now),
-        task_apart_from_data: find_task_apart_from_data(state, service).map(|task| task.id),
-    }
+    payloads.filter(is_rejected).map(|id| id.payload.to_string()).collect()
 }
 
-/// Finds a task that only the operator can start: its constraints exclude the node of its data.
-pub(super) fn find_task_apart_from_data<'a>(
-    state: &'a State,
-    service: &Service,
-) -> Option<&'a Task> {
-    let cause = CauseKind::Volume { filter: Some(Filter::Constraint) };
-
-    state.tasks_of_service(service.id).map(|task| &**task).find(|task| {
-        task.spec == service.current.template
-            && is_desired(task)
-            && is_unschedulable(task)
-            && task.status.cause_kind() == Some(&cause)
-    })
-}
-
-/// The grace begins again with each change of the service, because that may be the cure.
-fn find_unhealthy_tasks(state: &State, service: &Service, now: Timestamp) -> Vec<TaskId> {
-    if service.job.is_some() {
-        return Vec::new();
-    }
-
-    state
-        .tasks_of_service(service.id)
-        .filter(|task| is_desired(task) && task.stays_unhealthy(service.updated_at, now))
-        .map(|task| task.id)
-        .collect()
-}
-
-/// Returns nothing while the planner has yet to update or to remove a slot.
-fn find_dead_slots(state: &State, service: &Service) -> Vec<DeadSlot> {
-    let spec = &service.current.spec;
-    let is_job = service.job.is_some();
-
-    let is_beside_replica = |task: &Task| {
-        task.primary().is_none_or(|id| state.task(id).is_some_and(|primary| is_desired(primary)))
-    };
-    let is_on_active_node = |task: &Task| {
-        let node = task.node_id.and_then(|id| state.node(id));
-        node.is_some_and(|node| {
-            node.api.status.state != NodeState::Down
-                && node.api.spec.availability == Availability::Active
-        })
-    };
-    let mut holders = slot_holders(&Vec::from_iter(state.tasks_of_service(service.id)));
-    holders.retain(|task| {
-        is_beside_replica(task) && (is_job || task.slot > 0 || is_on_active_node(task))
-    });
-
-    let is_updated = service.canary.is_some()
-        || !service.is_updating() && holders.iter().all(|task| is_up_to_date(state, task));
-    let numbers = BTreeSet::from_iter(
-        holders
-            .iter()
-            .filter(|task| !task.is_canary() && task.primary().is_none())
-            .map(|task| task.slot),
-    );
-    let has_surplus = spec.mode.replicated.is_some() && numbers.len() as u64 > replicas(service);
-    if !is_updated || has_surplus || service.schedule.is_some() {
-        return Vec::new();
-    }
-
-    holders.retain(|task| {
-        let is_finished_job = is_job && task.status.state == TaskState::Complete;
-        !is_desired(task) && !is_finished_job
-    });
-    holders.sort_by_key(|task| (task.slot, task.id));
-    holders
-        .iter()
-        .map(|task| DeadSlot {
-            service: spec.name.clone(),
-            last_task: task.id,
-            is_canary: task.is_canary(),
-        })
-        .collect()
+/// A direct or indirect dependency without a working task.
+struct UnmetDependency {
+    /// Names both services, and gives advice.
+    message: String,
+    /// Whether the dependency may still start without an operator.
+    is_starting: bool,
 }
 
 /// A job only orders a deployment, and a service that the file itself stops is not needed.
@@ -248,8 +184,13 @@ fn judge_dependency(
         let is_starting = observed.ready > 0
             || observed.unready.is_empty()
             || !observed.unready.iter().all(is_stuck);
-        let fault =
-            if observed.unhealthy_task().is_some() { "is unhealthy" } else { "does not run" };
+        let fault = if observed.unhealthy_task().is_some() {
+            "is unhealthy"
+        } else if observed.unready.iter().any(|task| task.awaits_port()) {
+            "does not listen yet"
+        } else {
+            "does not run"
+        };
         unmet(is_starting, &format!("{fault}. `swarm service ps {name}` shows why."))
     }
 }

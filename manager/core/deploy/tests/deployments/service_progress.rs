@@ -1,0 +1,231 @@
+//! Tests the verdict for the commands that wait for one service.
+
+use crate::world::World;
+use swarm_types::{
+    Availability, NodeState, TaskState,
+    deploy::{ProgressCause, RollbackScope, ServicePhase, ServiceProgress},
+};
+
+fn describe(progress: &ServiceProgress) -> String {
+    let cause = progress.cause.map(|cause| format!(", {cause}")).unwrap_or_default();
+    format!("{} {}/{}{cause}", progress.phase, progress.ready, progress.desired)
+}
+
+#[test]
+fn a_new_service_is_done_only_if_it_serves() {
+    for (file, expected, seconds) in [
+        ("web=1", "done 1/1", 5..10),
+        ("web=late", "done 1/1", 65..70),
+        ("web=brief once", "done 1/1", 0..10),
+        ("web=1 job", "done 1/1", 0..10),
+        ("web=1 x0", "done 0/0", 0..1),
+        ("web=bad", "failed 0/1, crashing", 10..40),
+        ("web=bad once", "failed 0/1, not restarted", 0..10),
+        ("web=deaf", "failed 0/1, not listening", 600..620),
+        ("web=stuck", "failed 0/1, starting", 600..620),
+        ("web=1 nowhere", "failed 0/1, no node", 600..620),
+        ("web=1 global nowhere", "failed 0/0, no node", 600..620),
+        ("web=1 global-job nowhere", "failed 0/1, no node", 600..620),
+        ("web=1; log=bad beside:web", "failed 1/1, sidecar", 10..40),
+    ] {
+        let mut world = World::new();
+        world.update(file);
+
+        let progress = world.await_verdict("web");
+
+        assert_eq!(describe(&progress), expected, "{file}: {progress:?}");
+        assert!(seconds.contains(&world.seconds), "{file}: {} s", world.seconds);
+    }
+}
+
+#[test]
+fn a_missing_port_is_named_after_a_few_seconds() {
+    let mut world = World::new();
+    let since = world.now();
+    world.update("web=deaf");
+
+    world.run_until(|world| world.running("web").len() == 1);
+    let at_start = world.progress("web", since);
+    world.run_for(3);
+
+    assert_eq!(at_start.cause, Some(ProgressCause::Starting));
+    assert_eq!(world.progress("web", since).message, "the task listens on 80, not on 81");
+}
+
+#[test]
+fn a_broken_update_ends_with_the_former_spec_serving() {
+    for image in ["bad", "deaf", "stuck"] {
+        let mut world = World::deployed("web=1");
+        world.update(&format!("web={image}"));
+
+        let progress = world.await_verdict("web");
+
+        assert_eq!(describe(&progress), "rolled back 1/1", "{image}");
+        assert_eq!(world.running("web"), ["1"], "{image}");
+    }
+}
+
+#[test]
+fn an_update_does_not_pass_a_task_that_does_not_listen() {
+    let mut world = World::deployed("web=1 x3");
+
+    world.update("web=deaf x3");
+    world.run_for(300);
+
+    let mut running = world.running("web");
+    running.sort_unstable();
+    assert_eq!(running, ["1", "1", "deaf"]);
+}
+
+#[test]
+fn a_deployment_that_does_not_listen_at_its_timeout_rolls_back() {
+    let mut world = World::deployed("web=1");
+
+    let outcome = world.deploy("web=deaf");
+
+    assert!(
+        outcome.starts_with("failed") && outcome.ends_with("listens on 80, not on 81"),
+        "{outcome}"
+    );
+    assert_eq!(world.running("web"), ["1"]);
+}
+
+#[test]
+fn a_scaling_waits_for_the_stop_of_the_surplus() {
+    let mut world = World::deployed("web=1 x3");
+    world.update("web=1");
+
+    let progress = world.await_verdict("web");
+
+    assert_eq!(describe(&progress), "done 1/1");
+    assert_eq!(world.running("web"), ["1"]);
+}
+
+#[test]
+fn a_dependency_must_work_also_behind_a_migration() {
+    let deployed =
+        World::deployed("db=1 on-failure; migrate=1 job healthy:db; web=1 completed:migrate");
+    assert_eq!(describe(&deployed.progress("web", deployed.now())), "done 1/1");
+
+    for (change, expected) in [
+        ("db=1 x0", "has no replicas"),
+        ("db=bad continues", "does not run"),
+        ("exit", "has stopped"),
+        ("remove", "does not exist"),
+    ] {
+        let mut world = deployed.clone();
+        match change {
+            "exit" => world.report("db", TaskState::Complete, ""),
+            "remove" => world.remove("db"),
+            file => world.update(file),
+        }
+
+        world.run_until(|world| world.progress("web", world.now()).phase == ServicePhase::Failed);
+
+        let message = world.progress("web", world.now()).message;
+        assert!(message.starts_with(&format!("web depends on db, which {expected}")), "{message}");
+        world.update("web=1 x0");
+        assert_eq!(describe(&world.await_verdict("web")), "done 0/0", "it needs nothing");
+    }
+}
+
+#[test]
+fn a_starting_dependency_is_awaited() {
+    let mut world = World::deployed("db=1; web=1 healthy:db");
+    let since = world.now();
+
+    world.update("db=slow");
+    world.run_for(30);
+
+    assert_eq!(describe(&world.progress("web", since)), "updating 1/1, dependency");
+    assert_eq!(describe(&world.await_verdict("web")), "done 1/1");
+}
+
+#[test]
+fn only_a_required_server_of_the_deployed_spec_counts() {
+    let mut world = World::deployed(
+        "cache=1; off=1 x0; init=brief once; web=1 wanted:cache started:off started:init",
+    );
+
+    world.remove("cache");
+    assert_eq!(describe(&world.await_verdict("web")), "done 1/1");
+
+    assert!(world.deploy("db=unhealthy once; web=2 healthy:db").starts_with("failed"));
+    assert_eq!(describe(&world.await_verdict("web")), "done 1/1");
+}
+
+#[test]
+fn a_slot_is_dead_in_any_state_until_the_planner_will_change_it() {
+    for cause in ["failure", "drain", "down"] {
+        let mut world = World::deployed("shop_web=1 once; shop_log=1 beside:web; other=1");
+        match cause {
+            "failure" => world.report("shop_web", TaskState::Failed, "exit 1"),
+            "drain" => world.edit_nodes(|node| node.spec.availability = Availability::Drain),
+            _ => world.edit_nodes(|node| node.status.state = NodeState::Down),
+        }
+        world.run_for(10);
+
+        let repairs =
+            ["shop_web", "shop_log", "other"].map(|name| world.progress(name, world.now()).repair);
+
+        let repair = "`swarm service update --force shop_web` starts it again.";
+        assert_eq!(repairs, [repair, repair, ""], "{cause}");
+        for change in ["shop_web=2 once", "shop_web=1 once x0"] {
+            let mut world = world.clone();
+            world.update(change);
+            let phase = world.progress("shop_web", world.now()).phase;
+            assert_ne!(phase, ServicePhase::Failed, "{cause}, {change}");
+        }
+    }
+}
+
+#[test]
+fn a_rollback_rejects_a_version_until_the_next_one() {
+    let count_rejected = |world: &World| world.progress("web", world.now()).rejected_payloads.len();
+    let mut world = World::with_secret();
+    assert_eq!(world.deploy("web=1 secret canary"), "succeeded");
+
+    world.rotate_secret();
+    assert_eq!(count_rejected(&world), 0);
+    world.roll_back_service("web");
+    assert_eq!(count_rejected(&world), 1);
+    world.rotate_secret();
+    assert_eq!(count_rejected(&world), 0);
+}
+
+#[test]
+fn a_global_dependency_without_an_available_node_is_not_awaited() {
+    let mut world = World::deployed("db=1 global; web=brief once healthy:db");
+
+    world.edit_nodes(|node| node.spec.availability = Availability::Drain);
+    world.run_for(10);
+
+    let progress = world.progress("web", world.now());
+    assert_eq!(progress.phase, ServicePhase::Failed);
+    assert_eq!(progress.message, "web depends on db, which has no suitable node.");
+}
+
+#[test]
+fn a_constraint_that_excludes_the_data_is_reported_while_the_deployment_waits() {
+    let mut world = World::deployed("db=1 data");
+
+    world.start("db=1 data nowhere", RollbackScope::Stack);
+    world.run_for(5);
+
+    let db = &world.deployment().services[0];
+    assert_eq!(db.cause, Some(ProgressCause::ApartFromData));
+    assert!(db.message.contains("/srv is on node"), "{db:?}");
+    assert_eq!(describe(&world.progress("db", world.now())), "failed 0/1, apart from data");
+    assert!(!world.is_finished());
+}
+
+#[test]
+fn a_constraint_without_data_is_no_failure_at_once() {
+    let mut world = World::deployed("web=1");
+
+    world.start("web=1 nowhere", RollbackScope::Stack);
+    world.run_for(5);
+
+    assert_eq!(world.deployment().services[0].cause, Some(ProgressCause::NoNode));
+    assert_eq!(describe(&world.progress("web", world.now())), "updating 0/1, no node");
+}
