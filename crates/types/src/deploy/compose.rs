@@ -13,7 +13,7 @@ pub const MIN_RELEASE_LABEL: &str = "swarm.min-release";
 
 /// Starts a *tie*: the constraint that keeps a service with its binds or its host. A worker chooses
 /// its host name, but not its id. After a restore the tie stands for another node, so read it with
-/// the planner's `SpecConstraints`.
+/// `swarm_specs::SpecConstraints`.
 pub const NODE_CONSTRAINT: &str = "node.id==";
 
 /// Marks the labels of a service as those of a Compose project.

@@ -30,7 +30,7 @@
 //! The stored state of a task does not tell, so readers ask its methods.
 //!
 //! - A restarting task does not run, although its stored state stays (`Task::is_running`). A crash
-//!   that is healed in place counts like a failed task (the planner's `predicates::last_end`).
+//!   that is healed in place counts like a failed task (`swarm_specs::predicates::last_end`).
 //! - An unhealthy task that is kept has a container, but is not available. So backups cover it, and
 //!   updates wait for it (`objects/task_health.rs`).
 //! - A task of a restored state counts once its node has reported it, but keeps its connections.
