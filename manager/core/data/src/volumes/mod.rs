@@ -77,8 +77,10 @@ pub use replaced_copies::{
     warn_of_cut_off_node,
 };
 pub use shared_copies::{SharedCopyError, check_shared_copies};
-pub use sole_writer::{Concurrency, SecondWriterError, check_sole_writers};
-pub use stack_files::{accept_listed_writers, awaits_unlisted_writer, track_writers};
+pub use sole_writer::{Concurrency, SecondWriterError, check_sole_writers, check_takeover};
+pub use stack_files::{
+    accept_listed_writers, awaits_unlisted_writer, check_unlisted_takeover, track_writers,
+};
 pub use upkeep::{
     UNUSED_RECORDS_MAX, awaits_volume_search, prune_volume_records, record_search,
     volumes_to_search,

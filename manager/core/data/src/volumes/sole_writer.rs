@@ -7,10 +7,10 @@ use super::{
     mounts::{accepts_loss, spec_claims, written},
     records::{VolumeRecords, is_of_stack},
 };
-use std::collections::BTreeSet;
-use swarm_state::{CopyState, Service, State, Volume, VolumeCopy};
+use std::{collections::BTreeSet, sync::Arc};
+use swarm_state::{Change, CopyState, Object, Service, State, Volume, VolumeCopy};
 use swarm_types::{
-    ServiceSpec, UpdateOrder,
+    ServiceId, ServiceSpec, UpdateOrder,
     access::stack_of,
     autoscale::AutoscalePolicy,
     claims::{DISPOSABLE_LABEL, DataClaim, concurrent_slots, is_host_path},
@@ -105,6 +105,32 @@ pub fn check_sole_writers(
     Ok(())
 }
 
+/// Checks the services that a client writes as if the `leaving` ones were removed already.
+///
+/// For example, a file renames `db` to `database` and asks for four replicas. Beside `db` they would
+/// share its copy. Once `db` is removed, three of them are second writers or empty twins.
+///
+/// `after` has the `changed` services with their new specs, and `before` has the stored ones.
+pub fn check_takeover(
+    before: &State,
+    after: &State,
+    changed: &[ServiceId],
+    leaving: &BTreeSet<ServiceId>,
+) -> Result<(), SecondWriterError> {
+    let removals = leaving
+        .iter()
+        .filter_map(|id| after.service(*id))
+        .map(|service| Change::delete(&Object::Service(Arc::clone(service))));
+    let outcome = after.preview_changes(removals.collect());
+
+    for service in changed.iter().filter_map(|id| outcome.service(*id)) {
+        let stored = before.service(service.id).map(|stored| &**stored);
+        check_sole_writers(&outcome, stored, &service.current.spec)?;
+    }
+
+    Ok(())
+}
+
 fn allows_any_writer(spec: &ServiceSpec) -> bool {
     writers_label(&spec.labels) == Some(VolumeWriters::Many) || accepts_loss(spec)
 }
@@ -126,16 +152,26 @@ impl WriterCheck<'_> {
         let host = copy.hostname.clone();
         let others = self.list_other_writers(name, copy);
         if !others.is_empty() && !self.is_writer(name) {
-            // The file of a stack lists both services. `stack_files` guards a rename.
+            let is_allowed =
+                self.is_sticky_by_choice() || others.iter().all(|other| allows_any_writer(other));
+            if is_allowed {
+                return Ok(());
+            }
+
+            // The file of a stack lists both services. `check_takeover` and `stack_files` guard a
+            // rename.
             let stack = stack_of(&self.spec.labels);
             let is_in_one_file =
                 stack.is_some() && others.iter().any(|other| stack_of(&other.labels) == stack);
-            let is_allowed =
-                self.is_sticky_by_choice() || others.iter().all(|other| allows_any_writer(other));
-            if is_in_one_file || is_allowed {
+            if !is_in_one_file {
+                let volume = name.to_owned();
+                return Err(SecondWriterError::OtherService { service, volume, host });
+            }
+
+            // A helper such as `dump` does not excuse the replicas of a renamed database.
+            if !self.succeeds_former_user(name, copy) {
                 return Ok(());
             }
-            return Err(SecondWriterError::OtherService { service, volume: name.to_owned(), host });
         }
 
         // These labels say what becomes of further replicas.
@@ -175,12 +211,16 @@ impl WriterCheck<'_> {
         let listed = Vec::from_iter(volume.homes().flat_map(|(_, copy)| &copy.slots));
         let is_listed = listed.iter().any(|(service, _)| **service == self.owner.name);
 
-        // A removed service may have been a reader. It counts only for one that takes its place.
-        let writers = self.records.users.of(&volume.name);
-        let has_written = |service: &str| match self.records.state.service_named(service) {
-            _ if service == self.owner.name => true,
-            Some(_) => writers.iter().any(|user| user.is_writer && user.spec.name == service),
-            None => !is_listed,
+        let users = self.records.users.of(&volume.name);
+        let has_written = |service: &str| {
+            if service == self.owner.name {
+                true
+            } else if self.is_former_user(&volume.name, service) {
+                // It may have been a reader, so it counts only for a service that takes its place.
+                !is_listed
+            } else {
+                users.iter().any(|user| user.is_writer && user.spec.name == service)
+            }
         };
 
         let of_writers = listed.iter().filter(|(service, _)| has_written(service));
@@ -194,6 +234,23 @@ impl WriterCheck<'_> {
             let has_slot = copy.slots.values().any(|slots| !slots.is_empty());
             has_files && has_slot && is_of_stack(volume, copy.slots.keys(), self.owner)
         })
+    }
+
+    /// Whether the service is new on the copy, and another one has given up its slot there.
+    fn succeeds_former_user(&self, name: &str, copy: &VolumeCopy) -> bool {
+        if copy.slots.contains_key(&self.owner.name) {
+            return false;
+        }
+
+        copy.slots
+            .iter()
+            .any(|(service, slots)| !slots.is_empty() && self.is_former_user(name, service))
+    }
+
+    /// Whether a service that the record lists is removed, or has lost the mount.
+    fn is_former_user(&self, name: &str, service: &str) -> bool {
+        let users = self.records.users.of(name);
+        !users.iter().any(|user| user.is_stored && user.spec.name == service)
     }
 
     fn list_other_writers(&self, name: &str, copy: &VolumeCopy) -> Vec<&ServiceSpec> {

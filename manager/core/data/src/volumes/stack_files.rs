@@ -5,11 +5,13 @@
 //! For example, the file renames `db` to `postgres`. One connection creates `postgres`, and never
 //! writes `db`. So the file probably lacks `db`, and `postgres` waits until `db` is removed.
 //!
-//! Invariant: a wrong guess lets a new service wait, with a reason. It stops no task.
+//! Invariant: a wrong guess lets a new service wait, or asks for a label if it has several replicas.
+//! It stops no task.
 
 use super::{
     mounts::{own_claims, spec_claims, written},
     obstacle::VolumeObstacle,
+    sole_writer::{SecondWriterError, check_takeover},
     warnings::contested_sticky_data,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -59,6 +61,28 @@ pub fn track_writers(state: &State, changes: &mut Vec<Change>, connection: u64) 
     }
 
     changes.append(&mut released);
+}
+
+/// Refuses the new service `id` if it would multiply the data of one replica at the end of its wait.
+/// The operator would otherwise remove the old service, and get empty twins. `changes` create the
+/// service, and [`track_writers`] has completed them.
+pub fn check_unlisted_takeover(
+    state: &State,
+    id: ServiceId,
+    changes: &[Change],
+) -> Result<(), SecondWriterError> {
+    let created = changes.iter().find_map(|change| match change {
+        Change::Put { object: Object::Service(service), .. } if service.id == id => Some(service),
+        _ => None,
+    });
+    let Some(created) = created else { return Ok(()) };
+
+    let unlisted = &created.writer_origin.unlisted_writers;
+    if unlisted.is_empty() {
+        return Ok(());
+    }
+
+    check_takeover(state, &state.preview_changes(changes.to_vec()), &[id], unlisted)
 }
 
 /// Lets the services with these names write beside each other, because one file lists them.

@@ -1,7 +1,9 @@
 //! Tests what becomes of the data of a service that has no label.
 
 use super::*;
-use swarm_data::volumes::{check_shared_copies, check_sole_writers};
+use swarm_data::volumes::{
+    check_shared_copies, check_sole_writers, check_takeover, check_unlisted_takeover,
+};
 use swarm_types::{
     claims::{CopyCondition, DISPOSABLE_LABEL, SHARED_LABEL},
     volumes::WRITERS_LABEL,
@@ -276,4 +278,73 @@ fn a_constraint_gives_a_second_service_its_own_bind_and_a_renamed_one_none() {
 
         assert!(location(&mut world, "second.1").starts_with(expected));
     }
+}
+
+/// Marks a service as `docker stack deploy` does.
+fn join_stack(spec: &mut ServiceSpec) {
+    label(STACK_LABEL, "shop")(spec);
+    label(STACK_IMAGE_LABEL, "image:1")(spec);
+}
+
+fn filled_stack() -> World {
+    let mut world = filled();
+    world.update("db", join_stack);
+    world.settled()
+}
+
+/// Returns the creation of `database` with the spec of `db`.
+fn copy_service(
+    world: &mut World,
+    edit: impl FnOnce(&mut ServiceSpec),
+) -> (ServiceId, Vec<Change>) {
+    let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+    spec.name = "database".into();
+    edit(&mut spec);
+    new_service(spec, world.now, &mut world.ids)
+}
+
+#[test]
+fn a_rename_by_the_docker_cli_adds_no_replicas_without_a_label() {
+    for (count, name, is_refused) in
+        [(4, "any", true), (1, "any", false), (4, WRITERS_LABEL, false)]
+    {
+        let mut world = filled_stack();
+        let (id, mut changes) =
+            copy_service(&mut world, both(replicas(count), label(name, "many")));
+
+        track_writers(&world.state, &mut changes, 7);
+
+        let verdict = check_unlisted_takeover(&world.state, id, &changes);
+        assert_eq!(verdict.is_err(), is_refused, "{count} replicas with {name}: {verdict:?}");
+    }
+}
+
+#[test]
+fn a_file_adds_replicas_beside_the_writer_and_not_in_its_place() {
+    let with_helper = filled_stack().service_with("dump", 1, both(mount("data"), join_stack));
+    for mut world in [filled_stack(), with_helper.settled()] {
+        let (id, changes) = copy_service(&mut world, replicas(4));
+        let after = world.state.preview_changes(changes);
+
+        let beside = check_takeover(&world.state, &after, &[id], &[].into());
+        let in_place = check_takeover(&world.state, &after, &[id], &[world.get("db").id].into());
+
+        assert_eq!(beside, Ok(()));
+        assert!(in_place.unwrap_err().to_string().contains("more than one replica"));
+    }
+}
+
+#[test]
+fn a_mount_that_passes_to_another_service_keeps_its_one_replica() {
+    let mut world = filled();
+    let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+    spec.name = "database".into();
+    replicas(4)(&mut spec);
+
+    world.update("db", |spec| {
+        spec.task_template.container_spec.get_or_insert_default().mounts.clear();
+    });
+    world.settle();
+
+    assert!(check_sole_writers(&world.state, None, &spec).is_err());
 }
