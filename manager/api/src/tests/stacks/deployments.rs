@@ -3,6 +3,7 @@
 
 mod bound_ports;
 mod compose_flag;
+mod renames;
 mod user_data;
 
 use super::*;
