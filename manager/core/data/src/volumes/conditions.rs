@@ -5,6 +5,7 @@
 //! the next task waits. After `stack rm`, the same report deletes the copy unless it is sticky.
 
 use super::{
+    departures::explain_departure,
     mount_plan::{DataPlacement, MountPlan},
     mounts::{accepts_loss, own_data, owner_of, slot_data},
     records::VolumeRecords,
@@ -14,8 +15,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use swarm_specs::predicates::{awaits_container_start, is_node_gone};
-use swarm_state::{Change, CopyState, Departure, Service, State, Task, Volume, VolumeCopy};
+use swarm_specs::predicates::awaits_container_start;
+use swarm_state::{Change, CopyState, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
     NodeId, Timestamp,
     claims::{ClaimedCopy, CopyCondition, CopyReport, CopyRole, is_bind_path},
@@ -372,7 +373,7 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
         let left = if copy.has_no_files() { None } else { copy.left_by.as_ref() };
         let (cause, advice) = match copy.condition.explain(&volume.name, &copy.hostname) {
             Some(damage) => damage,
-            None => explain_departure(state, volume, node, copy, left?),
+            None => explain_departure(&records, volume, node, left?),
         };
 
         let user = find_user(&records, volume)?;
@@ -382,51 +383,4 @@ pub fn unsettled_copies(state: &State) -> Vec<UnsettledCopy<'_>> {
         Some(UnsettledCopy { name: &volume.name, node, copy, service, cause, advice })
     });
     unsettled.collect()
-}
-
-/// Returns the cause and the advice.
-pub(crate) fn explain_departure(
-    state: &State,
-    volume: &Volume,
-    node: NodeId,
-    copy: &VolumeCopy,
-    Departure { service, slot, .. }: &Departure,
-) -> (String, String) {
-    let name = &volume.name;
-    let host = &copy.hostname;
-    let has_task = |other: &VolumeCopy| match *slot {
-        Some(slot) => other.has_slot(service, slot),
-        None => other.slots.contains_key(service),
-    };
-    let target = volume
-        .current_copies()
-        .find(|(_, other)| has_task(other))
-        .map_or("NODE", |(_, other)| &other.hostname);
-    let task = match slot {
-        Some(slot) => format!("{service}.{slot}"),
-        // The doctor would capitalize a bare name.
-        None => format!("a task of {service}"),
-    };
-
-    let forget = format!("`swarm volume forget --node {host} {name}`");
-    let advice = if is_bind_path(name) {
-        format!("copy the files if the task needs them, and then run {forget}")
-    } else if state.node(node).is_none() {
-        // No move can read from a removed node.
-        format!(
-            "copy the files from the disk of the removed node if the task needs them, \
-             and then run {forget}"
-        )
-    } else {
-        let start = if is_node_gone(state, node) { "start that node and " } else { "" };
-        format!(
-            "{start}bring it to the task with `swarm volume move --from {host} {name} {target}`, \
-             or give it up with {forget}"
-        )
-    };
-
-    let cause = format!(
-        "{task} starts on another node without the data in {name}, which stays on node {host}"
-    );
-    (cause, advice)
 }

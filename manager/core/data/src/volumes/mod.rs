@@ -15,6 +15,7 @@
 //! copies of a service that replicates itself. `replaced_copies` tells a harmless leftover from a
 //! copy with writes that the current one lacks, and `unclaimed_writes` keeps a disposable or shared
 //! mount away from the latter. `shared_copies` guards the update that leaves a copy one writer.
+//! `departures` advises on a copy that its slot has left.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes.
@@ -36,6 +37,7 @@ pub mod binding;
 pub mod commands;
 pub(crate) mod conditions;
 mod contents;
+pub mod departures;
 pub mod image_volumes;
 pub mod members;
 pub mod missing_data;

@@ -4,7 +4,7 @@
 //! tasks no longer mount `data`, and on which node it stays.
 
 use super::{
-    conditions::explain_departure,
+    departures::explain_departure,
     image_volumes::warn_of_image_volume,
     mount_plan::DataPlacement,
     mounts::{
@@ -146,7 +146,7 @@ pub fn departure_warnings(records: &VolumeRecords<'_>, service: &Service) -> Vec
             return None;
         }
 
-        let (cause, advice) = explain_departure(records.state, volume, node, copy, left);
+        let (cause, advice) = explain_departure(records, volume, node, left);
         Some(format!("{cause}: afterwards {advice}"))
     });
     warnings.collect()

@@ -10,7 +10,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_data::{
     backups::follow_data,
     volumes::{
-        commands::{VolumeError, idle_volume, require_no_sibling, select_copy, transfer_slots},
+        commands::{VolumeError, idle_volume, select_copy, transfer_slots},
+        departures::require_replaceable_copy,
         mounts::{group_users, slot_data},
         records::VolumeRecords,
         replaced_copies::{record_replacement, record_set_aside},
@@ -249,17 +250,13 @@ fn check_target(
             return Err(VolumeError::NewerCopy { volume: volume.name.clone(), node });
         }
 
-        let Some(present) =
-            volume.copies.get(&target.id()).filter(|copy| copy.state != CopyState::Kept)
-        else {
+        if !volume.current_copies().any(|(id, _)| id == target.id()) {
             continue;
-        };
+        }
 
         match tolerated {
-            TargetCopy::OfLeftSlot if is_of_left_slot(&volume.copies[&source], present) => {
-                require_no_sibling(volume, source, target)?
-            }
-            TargetCopy::OfLeftSlot | TargetCopy::Forbidden => {
+            TargetCopy::OfLeftSlot => require_replaceable_copy(volume, source, target)?,
+            TargetCopy::Forbidden => {
                 return Err(VolumeError::Occupied { volume: volume.name.clone(), node });
             }
         }
@@ -270,14 +267,6 @@ fn check_target(
     } else {
         Err(VolumeError::Unavailable(node))
     }
-}
-
-/// Whether a slot has left `source`, and no other slot of its service has started on `target`.
-fn is_of_left_slot(source: &VolumeCopy, target: &VolumeCopy) -> bool {
-    let Some(left) = &source.left_by else { return false };
-
-    let started = target.slots.get(&left.service);
-    started.is_none_or(|slots| slots.iter().all(|slot| Some(*slot) == left.slot))
 }
 
 /// The records do not bind the successors of a move, so the move must keep them off a kept copy.

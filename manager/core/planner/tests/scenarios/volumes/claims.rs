@@ -283,7 +283,28 @@ fn an_update_names_the_copy_that_one_of_several_replicas_leaves() {
 
     let forecast = preview_placement(&world.state, &[world.get("db").id]);
     let (_, warning) = &forecast.data_warnings[0];
-    assert!(warning.contains("stays on node n1") && warning.contains("move --from n1 data n2"));
+    assert!(warning.contains("stays on node n1"), "{warning}");
+}
+
+#[test]
+fn a_move_is_advised_only_for_a_copy_that_it_can_bring_to_its_replica() {
+    for (replicas, can_move) in [(2, true), (3, false)] {
+        // With two replicas a node is free, and with three the slot joins another replica.
+        let mut world = World::with_nodes(3).service_with("web", replicas, mount("data")).settled();
+        world.drain("n1");
+        world.settle_for(10);
+        let left = &world.state.volumes().named("data").unwrap().copies[&world.node_id("n1")];
+        let slot = left.left_by.as_ref().and_then(|left| left.slot).expect("a slot has left n1");
+        let target = location(&mut world, &format!("web.{slot}"));
+
+        let advice = unsettled_copies(&world.state).remove(0).advice;
+
+        let node = Arc::clone(world.node(&target));
+        let moved = start_move(&world.state, "data", "n1", Some(&node), world.now, &mut world.ids);
+        assert_eq!(moved.is_ok(), can_move);
+        assert_eq!(advice.contains("swarm volume move --from n1 data"), can_move, "{advice}");
+        assert_eq!(advice.contains("swarm volume export --node n1"), !can_move, "{advice}");
+    }
 }
 
 #[test]
