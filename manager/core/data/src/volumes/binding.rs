@@ -6,7 +6,6 @@
 mod by_files;
 
 use super::{
-    members::MemberVolume,
     missing_data::{
         advise_restore, backup_of, find_blocking_restore, find_missing_data, find_restored_mount,
     },
@@ -16,25 +15,26 @@ use super::{
         written,
     },
     obstacle::{VolumeObstacle, advise_gathering},
-    records::{COPIES_MAX, HomeRank, VolumeRecords, is_inherited, is_of_stack},
+    records::{COPIES_MAX, HomeRank, VolumeRecords, find_kept_copy, is_inherited, is_of_stack},
     stack_files::find_unlisted_writer,
     unclaimed_writes::find_endangered_copies,
 };
-use std::collections::BTreeSet;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 use swarm_specs::{
     SpecConstraints,
     predicates::{is_desired, is_node_gone, is_ready, may_become_ready},
-    project_node::find_project_node,
     service_status::replicas,
     template::Templates,
 };
 use swarm_state::{CopyState, Node, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
-    Availability, NodeId, NodeState, ServiceSpec,
-    causes::Filter,
+    NodeId, NodeState, ServiceSpec,
     claims::{CopyCondition, is_bind_path, is_host_path},
     members::MemberSettings,
-    volumes::{MovePhase, STICKY_LABEL, VolumeWriters, sticky_label, writers_label},
+    volumes::{MovePhase, VolumeWriters, sticky_label, writers_label},
 };
 
 /// An error names at most this many nodes.
@@ -135,7 +135,8 @@ impl VolumeRecords<'_> {
         self.avoid_newer_copies(self.bind_claims(task, templates), task, templates)
     }
 
-    /// Narrows a binding to the nodes on which no disposable or shared mount meets a newer copy.
+    /// Narrows a binding to the nodes on which no disposable or shared mount meets a newer copy, and
+    /// no task with the label `false` meets a kept one.
     pub fn avoid_newer_copies(
         &self,
         binding: Binding,
@@ -143,6 +144,7 @@ impl VolumeRecords<'_> {
         templates: &Templates,
     ) -> Binding {
         let mut endangered = find_endangered_copies(self, task);
+        endangered.extend(self.find_kept_copies(task));
         if endangered.is_empty() {
             return binding;
         }
@@ -174,6 +176,33 @@ impl VolumeRecords<'_> {
         excluded.extend(endangered.keys());
         let preferred = preferred.filter(|node| !excluded.contains(node));
         Binding::New { excluded, preferred }
+    }
+
+    /// Returns the nodes that a task with the label `false` must avoid after a move. Any other
+    /// task is sticky then, and `bind_new` keeps it off these nodes.
+    fn find_kept_copies(&self, task: &Task) -> BTreeMap<NodeId, VolumeObstacle> {
+        let mut obstacles = BTreeMap::new();
+        let spec = match task.service_id.and_then(|id| owner_of(self.state, id)) {
+            Some(owner) if accepts_loss(&owner.current.spec) => &owner.current.spec,
+            _ => return obstacles,
+        };
+
+        for name in slot_data(self.state, task.spec, task.slot) {
+            let Some(volume) = self.get(&name) else { continue };
+            if self.is_sticky_data(&name, spec) {
+                continue;
+            }
+
+            for node in self.state.nodes() {
+                if let Some(kept) = find_kept_copy(volume, node)
+                    && let Some(obstacle) = self.obstacle(volume, kept)
+                {
+                    obstacles.insert(node.id(), obstacle);
+                }
+            }
+        }
+
+        obstacles
     }
 
     fn bind_claims(&self, task: &Task, templates: &Templates) -> Binding {
@@ -272,6 +301,10 @@ impl VolumeRecords<'_> {
                     node: node.id(),
                 });
             }
+            // The data has moved from here to a node that is lost, and the operator has forgotten it.
+            Some(_) if outdated.is_newer() && volume.current_copies().next().is_none() => {
+                return Some(VolumeObstacle::LastCopy { volume: name.clone(), host });
+            }
             Some(_) if outdated.is_newer() => {
                 return Some(VolumeObstacle::NewerCopy { volume: name.clone(), host });
             }
@@ -286,81 +319,6 @@ impl VolumeRecords<'_> {
         } else {
             Some(VolumeObstacle::OutdatedCopy { volume: name.clone(), host, command })
         }
-    }
-
-    /// Returns the error of a task that cannot run on the node of its volume. `failure` applies if
-    /// that node accepts tasks.
-    ///
-    /// `filter` rejects that node. It is `None` for a sidecar whose primary is elsewhere.
-    pub fn explain_wait(&self, name: &str, node: NodeId, filter: Option<Filter>) -> String {
-        let host = self
-            .get(name)
-            .and_then(|volume| volume.copies.get(&node))
-            .map_or("", |copy| &copy.hostname);
-        let has_several =
-            self.get(name).is_some_and(|volume| volume.current_copies().nth(1).is_some());
-        let arguments = |flag: &str| {
-            if has_several { format!("--{flag} {host} {name}") } else { name.to_owned() }
-        };
-        let on = arguments("node");
-        let from = arguments("from");
-
-        let restore = advise_restore(self.state, name, node)
-            .map(|restore| format!("restore its backup with {restore}, "))
-            .unwrap_or_default();
-
-        let volume = MemberVolume::of_copy(self.state, name, node);
-        let forget = if volume.is_some_and(|volume| volume.has_peer_beside(node)) {
-            format!("start this member empty on another node with `swarm volume forget {on}`")
-        } else {
-            format!("give up the data with `swarm volume forget {on}`")
-        };
-
-        // The label does not free the data of a move, or that of a service with the label `true`.
-        let label = if self.has_sticky_user(name, node) {
-            String::new()
-        } else {
-            format!("; with the label {STICKY_LABEL}=false the task starts without the data")
-        };
-
-        let Some(node) = self.state.node(node) else {
-            return format!(
-                "volume {name} is on node {host}, which was removed: \
-                 run `swarm volume adopt {from} NODE` if the host has joined again, \
-                 {restore}or {forget}{label}"
-            );
-        };
-
-        let moving = if is_bind_path(name) || self.is_plugin_volume(name) {
-            format!("copy the files and run `swarm volume adopt --force {from} NODE`")
-        } else if self.has_tied_user(name, node.id()) {
-            format!(
-                "give the tied services the constraint node.hostname==NODE, deploy with --detach, \
-                 run `swarm volume move {from} NODE`, and deploy again"
-            )
-        } else {
-            format!("run `swarm volume move {from} NODE`")
-        };
-        let failure = filter.map_or("its primary is on another node", Filter::describe);
-        let detail = match (node.api.status.state, node.api.spec.availability) {
-            (NodeState::Down, _) => format!("is down: start it, {restore}or {forget}{label}"),
-            (_, Availability::Drain) => format!("is drained: activate it, or {moving}"),
-            (_, Availability::Pause) => format!("is paused: activate it, or {moving}"),
-            _ if !is_ready(node) => "is not ready".to_owned(),
-            _ if filter == Some(Filter::DiskFull) => {
-                format!("has a full disk: free some space, or {moving}")
-            }
-            _ => format!("cannot run the task ({failure}): change the service, or {moving}{label}"),
-        };
-        format!("volume {name} is on node {}, which {detail}", node.api.description.hostname)
-    }
-
-    fn has_sticky_user(&self, name: &str, node: NodeId) -> bool {
-        let Some(volume) = self.get(name) else { return false };
-        let listed = volume.copies.get(&node).into_iter().flat_map(|copy| copy.slots.keys());
-
-        let mut users = listed.filter_map(|service| self.state.service_named(service));
-        volume.is_pinned || users.any(|user| self.is_sticky_data(name, &user.current.spec))
     }
 
     /// Whether only one replica of a sticky service may write each copy of the volume.
@@ -388,16 +346,6 @@ impl VolumeRecords<'_> {
             .iter()
             .filter(|user| user.is_writer && user.is_stored)
             .any(|user| !is_labelled(spec) || is_labelled(user.spec))
-    }
-
-    /// Whether `--compose` has tied a service of the copy to its node, which prevents a move.
-    fn has_tied_user(&self, name: &str, node: NodeId) -> bool {
-        let Some(copy) = self.get(name).and_then(|volume| volume.copies.get(&node)) else {
-            return false;
-        };
-
-        let mut users = copy.slots.keys().filter_map(|service| self.state.service_named(service));
-        users.any(|service| find_project_node(self.state, service) == Some(node))
     }
 }
 
@@ -534,10 +482,12 @@ impl SlotRequest<'_, '_> {
 
         // Each node that could run the task is excluded.
         let obstacle = volumes.iter().find_map(|volume| {
-            let mut copies = volume.copies.iter().filter(|(_, copy)| {
+            let mut copies = Vec::from_iter(volume.copies.iter().filter(|(_, copy)| {
                 candidates().any(|node| node.api.description.hostname == copy.hostname)
-            });
-            copies.find_map(|(node, _)| self.records.obstacle(volume, *node))
+            }));
+            // The advice offers a return to the copy, so the one with the latest writes goes first.
+            copies.sort_by_key(|(_, copy)| Reverse(copy.replacement.map(|replaced| replaced.at)));
+            copies.into_iter().find_map(|(node, _)| self.records.obstacle(volume, *node))
         });
 
         if let Some(obstacle) = obstacle {

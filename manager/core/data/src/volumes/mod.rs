@@ -15,7 +15,7 @@
 //! copies of a service that replicates itself. `replaced_copies` tells a harmless leftover from a
 //! copy with writes that the current one lacks, and `unclaimed_writes` keeps a disposable or shared
 //! mount away from the latter. `shared_copies` guards the update that leaves a copy one writer.
-//! `departures` advises on a copy that its slot has left.
+//! `departures` advises on a copy that its slot has left, and `wait_advice` on one that it awaits.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes.
@@ -53,6 +53,7 @@ pub(crate) mod stack_files;
 pub mod unclaimed_writes;
 pub(crate) mod upkeep;
 pub(crate) mod users;
+mod wait_advice;
 pub mod warnings;
 pub mod writers;
 

@@ -26,7 +26,7 @@ pub enum VolumeObstacle {
     #[error(
         "volume {volume} has an outdated copy on node {host}: \
          drop it with `swarm volume {command} --node {host} {volume}`, \
-         or return to it with `swarm volume adopt {volume} {host}`"
+         or return to it with `swarm volume adopt --force {volume} {host}`"
     )]
     OutdatedCopy { volume: String, host: String, command: &'static str },
     #[error(
@@ -39,6 +39,12 @@ pub enum VolumeObstacle {
          `swarm doctor` tells how to return to it or to give it up"
     )]
     NewerCopy { volume: String, host: String },
+    #[error(
+        "volume {volume} has only a former copy, on node {host}: \
+         return to it with `swarm volume adopt --force {volume} {host}`, \
+         or give it up as `swarm doctor` tells"
+    )]
+    LastCopy { volume: String, host: String },
     /// Names the id, because a new host may have taken the name.
     #[error(
         "volume {volume} has an outdated copy on node {host}, which is down: \

@@ -166,14 +166,16 @@ impl<'a> VolumeRecords<'a> {
 
     /// Whether the slots of `owner` wait for the node of this data, even if it has no files.
     pub fn is_sticky_data(&self, name: &str, owner: &ServiceSpec) -> bool {
-        let record = self.get(name);
-        let is_held = record.is_some_and(|volume| {
-            // The label `false` frees pinned data, unless the task could meet an outdated copy.
-            let has_kept_copy = volume.copies.values().any(|copy| copy.state == CopyState::Kept);
-            let is_freed = accepts_loss(owner) && !has_kept_copy;
-            volume.move_id.is_some() || (volume.is_pinned && !is_freed)
+        // The label `false` frees pinned data, and none that a move holds.
+        let is_held = self.get(name).is_some_and(|volume| {
+            volume.move_id.is_some() || (volume.is_pinned && !accepts_loss(owner))
         });
-        if is_held || is_sticky(self.state, owner) {
+        is_held || self.is_declared_sticky(name, owner)
+    }
+
+    /// Whether a label or the setting of the cluster makes the data sticky.
+    pub(super) fn is_declared_sticky(&self, name: &str, owner: &ServiceSpec) -> bool {
+        if is_sticky(self.state, owner) {
             return true;
         }
 
@@ -183,7 +185,7 @@ impl<'a> VolumeRecords<'a> {
         }
 
         // The record keeps the label of a service that may be removed by now.
-        let was_labelled = record.is_some_and(|volume| {
+        let was_labelled = self.get(name).is_some_and(|volume| {
             volume.sticky_service.is_some()
                 && is_of_stack(volume, volume.sticky_service.iter(), owner)
         });
@@ -568,6 +570,21 @@ fn succeed_removed_services(state: &State, copy: &mut VolumeCopy, slot: u64) {
         let was_last_slot = slots.remove(&slot) && slots.is_empty();
         !was_last_slot
     });
+}
+
+/// Returns the id under which the record has a kept copy on the host of `node`. The host may have
+/// joined again with a new id.
+pub(super) fn find_kept_copy(volume: &Volume, node: &Node) -> Option<NodeId> {
+    match volume.state_on(node.id()) {
+        Some(CopyState::Kept) => Some(node.id()),
+        Some(CopyState::Planned | CopyState::InUse) => None,
+        None => {
+            let (former, _) = volume.copies.iter().find(|(_, copy)| {
+                copy.state == CopyState::Kept && copy.hostname == node.api.description.hostname
+            })?;
+            Some(*former)
+        }
+    }
 }
 
 /// Whether a removed service had the copy in this slot, as before a rename.

@@ -9,7 +9,8 @@
 //! | all its files, after a move | older |
 //! | a backup, an empty volume, or files that the operator has adopted | newer |
 //!
-//! An older copy becomes a newer one if its successor is lost, and no later backup replaces that.
+//! An older copy becomes a newer one if its successor is lost, and no later backup or later copy
+//! replaces that.
 
 use super::{
     commands::{VolumeError, find_replaced_copies},
@@ -65,14 +66,36 @@ pub fn record_replacement(
 
     // The sources of earlier moves were harmless only because this copy had all their writes.
     let is_lost = copy.condition == CopyCondition::Lost || is_node_gone(state, node);
+    let continued_from = match by {
+        ReplacingData::Backup(taken_at) => Some(taken_at),
+        ReplacingData::OtherFiles => {
+            successor.and_then(|source| find_move_time(volume, source, node))
+        }
+        ReplacingData::Move | ReplacingData::EmptyVolume => None,
+    };
+
     let replacements = volume.copies.values_mut().filter_map(|copy| copy.replacement.as_mut());
     for earlier in replacements.filter(|earlier| earlier.successor == Some(node)) {
         earlier.successor = successor;
 
-        let is_in_backup = matches!(by, ReplacingData::Backup(taken_at) if taken_at >= earlier.at);
-        if is_lost && earlier.by == ReplacingData::Move && !is_in_backup {
+        let is_in_new_data = continued_from.is_some_and(|at| at >= earlier.at);
+        if is_lost && earlier.by == ReplacingData::Move && !is_in_new_data {
             earlier.by = by;
         }
+    }
+}
+
+/// Returns when the data has moved from `source`, if that copy is a predecessor of the one on `node`.
+fn find_move_time(volume: &Volume, source: NodeId, node: NodeId) -> Option<Timestamp> {
+    let kept = volume.copies.get(&source).filter(|copy| copy.state == CopyState::Kept)?;
+
+    match kept.replacement? {
+        CopyReplacement { at, by: ReplacingData::Move, successor: Some(successor), .. }
+            if successor == node =>
+        {
+            Some(at)
+        }
+        _ => None,
     }
 }
 
@@ -447,7 +470,8 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
         let reason = if is_found_after_restore(copy) {
             "it may have moved there before the swarm went back to an earlier state".to_owned()
         } else {
-            format!("its tasks have continued with {current}")
+            let left_at = to_whole_seconds(replacement.at);
+            format!("its tasks have left it at {left_at}, and have continued with {current}")
         };
         // The doctor capitalizes the first word, so that must not be the name.
         let noun = if is_bind_path(&volume.name) { "path" } else { "volume" };
@@ -519,7 +543,7 @@ fn is_connected(state: &State, node: NodeId) -> bool {
     state.node(node).is_some_and(|node| node.api.status.state == NodeState::Ready)
 }
 
-fn to_whole_seconds(at: Timestamp) -> Timestamp {
+pub(super) fn to_whole_seconds(at: Timestamp) -> Timestamp {
     const SECOND_NANOS: i64 = 1_000_000_000;
     Timestamp::from_nanos(at.as_nanos() / SECOND_NANOS * SECOND_NANOS)
 }

@@ -291,7 +291,8 @@ pub(super) fn choose_node(
                     Err(filter) => Some(filter),
                 },
             };
-            return Err(WaitReason::volume(filter, records.explain_wait(&volume, node, filter)));
+            let text = records.explain_wait(request.template, &volume, node, filter);
+            return Err(WaitReason::volume(filter, text));
         }
         Binding::New { excluded, .. } => request.excluded_nodes = excluded,
         Binding::Unbound | Binding::Home { .. } | Binding::Search => {}

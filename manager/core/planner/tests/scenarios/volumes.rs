@@ -7,6 +7,7 @@ mod blank_copies;
 mod claims;
 mod defaults;
 mod gaps;
+mod lost_targets;
 mod members;
 mod quorum;
 pub(crate) mod restores;
