@@ -252,7 +252,9 @@ fn known_stacks(state: &State) -> BTreeSet<&str> {
         .chain(state.secrets().map(|secret| &secret.spec.labels))
         .chain(state.configs().map(|config| &config.spec.labels));
     let of_policies = state.access().policies().map(|policy| policy.name.as_str());
-    let of_volumes = state.volumes().iter().map(|volume| volume.stack.as_str());
+    // No other stack can reach the volume of an image, and no command deletes its record.
+    let volumes = state.volumes().iter().filter(|volume| volume.image_homes.is_empty());
+    let of_volumes = volumes.map(|volume| volume.stack.as_str());
 
     labels.filter_map(stack_of).chain(of_policies).chain(of_volumes).collect()
 }

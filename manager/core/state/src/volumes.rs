@@ -11,8 +11,8 @@ use std::{
     sync::Arc,
 };
 use swarm_types::{
-    Mount, NodeId, ServiceId, Timestamp, Version, VolumeId, VolumeMoveId, claims::CopyCondition,
-    volumes::MovePhase,
+    Mount, NodeId, ServiceId, Timestamp, Version, VolumeId, VolumeMoveId,
+    anonymous_volumes::ImageVolumeHome, claims::CopyCondition, volumes::MovePhase,
 };
 
 /// The local volumes with one name, or the binds with one path.
@@ -39,6 +39,10 @@ pub struct Volume {
     /// Set for an anonymous volume that belongs to a slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<AnonymousMount>,
+    /// Set for the record of a service whose slots have used the volume of their image, by slot.
+    /// Such a record stands for no volume of the engine, and has no copies.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_homes: BTreeMap<u64, ImageVolumeHome>,
 }
 
 /// The mount of an anonymous volume in its slot. No spec has it, because only the node knows the
@@ -276,6 +280,7 @@ impl Volume {
             sticky_service: None,
             move_id: None,
             anonymous: None,
+            image_homes: BTreeMap::new(),
         }
     }
 

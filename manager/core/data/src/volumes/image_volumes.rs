@@ -3,7 +3,10 @@
 //! For example, `cache.1` fails over from n1 to n2, and returns to n1 a day later. The node still has
 //! the old volume. The time of the slot's arrival tells it that those files are stale.
 //!
-//! The cluster has no record of such a volume, so it pins no slot and has no backup.
+//! The cluster records no copy of such a volume, so it pins no slot and has no backup. `homes` only
+//! remembers its node.
+
+mod homes;
 
 use super::anonymous::{has_lasting_slot, keeps_anonymous_volumes};
 use std::time::Duration;

@@ -62,13 +62,12 @@ pub fn record_search(
     records.changes()
 }
 
-/// Deletes the unused records that have no copy or exceed the limit. The stack with the most
+/// Deletes the unused records that name no node or exceed the limit. The stack with the most
 /// records loses its oldest ones, so no deployer can displace those of a smaller stack.
 #[must_use]
 pub fn prune_volume_records(state: &State) -> Vec<Change> {
     let volumes = state.volumes();
-    if volumes.iter().len() <= UNUSED_RECORDS_MAX
-        && volumes.iter().all(|volume| !volume.copies.is_empty())
+    if volumes.iter().len() <= UNUSED_RECORDS_MAX && volumes.iter().all(|volume| names_node(volume))
     {
         return Vec::new();
     }
@@ -88,7 +87,7 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
         volume.move_id.is_none() && !used.contains(&volume.name) && !has_slot(volume)
     });
     let (empty, mut unused): (Vec<&Arc<Volume>>, Vec<_>) =
-        unused.partition(|volume| volume.copies.is_empty());
+        unused.partition(|volume| !names_node(volume));
 
     // Within its stack, a record with a newer copy ranks first, then a pinned one, then a recent one.
     unused.sort_by_key(|volume| {
@@ -103,4 +102,8 @@ pub fn prune_volume_records(state: &State) -> Vec<Change> {
 
     let surplus = ranked.into_iter().skip(UNUSED_RECORDS_MAX).map(|(_, volume)| *volume);
     surplus.chain(empty).map(|volume| Change::delete(&Object::Volume(Arc::clone(volume)))).collect()
+}
+
+fn names_node(volume: &Volume) -> bool {
+    !volume.copies.is_empty() || !volume.image_homes.is_empty()
 }

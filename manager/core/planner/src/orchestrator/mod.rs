@@ -35,6 +35,7 @@ use crate::{
     plan::Progress,
     planning_pass::PlanningPass,
     rollbacks::missing_rotations,
+    scheduler::image_volumes,
     slots::SlotKey,
 };
 use service_pass::ServicePass;
@@ -79,6 +80,8 @@ pub(crate) fn reconcile_service(
     }
 
     let mut keys = pass.dirty_keys(dirty);
+    image_volumes::record_homes(pass.planning, service, &keys);
+
     keys.extend(causes::drain::drained_slots(&pass));
     keys.extend(pass.view.into_iter().flat_map(|view| view.relocations()));
     keys.extend(pass.view.into_iter().flat_map(|view| view.handovers()));

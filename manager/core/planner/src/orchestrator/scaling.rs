@@ -180,7 +180,9 @@ pub(super) fn find_surplus_slots(pass: &ServicePass<'_, '_>, desired: u64) -> Ve
         && group_claims(pass.planning.state, &service).any(DataClaim::has_home);
     // Compose numbers its containers without a gap, and `PROJECT-db-1` must resolve.
     let is_of_compose = service.current.spec.labels.contains_key(COMPOSE_LABEL);
-    if has_home || is_of_compose || pass.planning.volumes.has_sticky_data(&service) {
+    let records = &pass.planning.volumes;
+    let has_image_volumes = records.image_homes(&service).is_some();
+    if has_home || is_of_compose || has_image_volumes || records.has_sticky_data(&service) {
         // A service that is created again has the slots from 1, and must find the data that was in
         // use last.
         surplus.sort_by_key(|key| Reverse(*key));

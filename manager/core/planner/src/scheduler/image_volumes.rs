@@ -1,49 +1,102 @@
 //! Brings a slot back to the node that keeps the volume of its image's `VOLUME`.
 //!
 //! For example, `db.1` has written in such a volume on n1, and crashes. Its next task goes to n1,
-//! although n2 has fewer tasks, and also after the sixth crash. The volume pins nothing: if n1 is
-//! down, is drained or cannot start the task, the scheduler chooses another node.
+//! although n2 has fewer tasks, and also after the sixth crash or a `stack rm`. The volume pins
+//! nothing: if n1 is down, is drained or cannot start the task, the scheduler chooses another node.
 
 use super::{
     ASSIGNED, Group, assign, failing_nodes, filters::PlacementRequest, keep_pending,
     volumes::will_fit, wait_reason::WaitReason,
 };
-use crate::{planning_pass::PlanningPass, sidecars::sidecars_of, slots::SlotKey};
-use std::{collections::BTreeMap, sync::Arc};
+use crate::{
+    planning_pass::PlanningPass,
+    sidecars::{is_sidecar_service, sidecars_of},
+    slots::SlotKey,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_data::volumes::image_volumes::{arrival_time, keeps_image_volumes};
-use swarm_specs::predicates::{is_live, is_on_node, starts_first};
-use swarm_state::{State, Task};
-use swarm_types::{ServiceId, anonymous_volumes::ImageVolumeHome};
+use swarm_specs::predicates::{is_live, is_on_node, is_replica, starts_first};
+use swarm_state::{Service, Task};
+use swarm_types::{ServiceId, TaskState, anonymous_volumes::ImageVolumeHome};
+
+/// Stores the home of each slot, because a removal or a scale-down deletes all its tasks.
+pub(crate) fn record_homes(
+    pass: &mut PlanningPass<'_>,
+    service: &Service,
+    keys: &BTreeSet<SlotKey>,
+) {
+    let has_sidecars = sidecars_of(pass.state, service.id).next().is_some();
+    let may_have_home =
+        |task: &Arc<Task>| has_sidecars || is_reported(task) || task.image_volume_home.is_some();
+
+    for &key in keys {
+        // A sidecar follows its primary, and a global task has no choice.
+        let SlotKey::Number(slot) = key else { continue };
+        let tasks = pass.tasks(service.id, key);
+        if !tasks.iter().any(may_have_home) {
+            continue;
+        }
+
+        let replicas = tasks.iter().filter(|task| !task.is_canary());
+        if let Some(home) = find_last_home(pass, service, replicas)
+            && pass.volumes.record_image_home(service, slot, home)
+        {
+            // The batch may fail.
+            pass.dirty_set.mark_slot(service.id, key);
+        }
+    }
+}
 
 /// Hands the home of each slot on to its new task, because the task history is limited.
-pub(super) fn inherit_homes(pass: &mut PlanningPass<'_>, service: ServiceId, tasks: &mut Group) {
+pub(super) fn inherit_homes(pass: &mut PlanningPass<'_>, id: ServiceId, tasks: &mut Group) {
+    let state = pass.state;
+    let Some(service) = state.service(id) else { return };
+    if is_sidecar_service(state, id) {
+        return;
+    }
+
+    let recorded = pass.volumes.image_homes(service).cloned().unwrap_or_default();
     for (key, task) in tasks {
-        let home = find_home(pass.state, &pass.tasks(service, *key), task);
+        let SlotKey::Number(slot) = *key else { continue };
+
+        let of_slot = pass.tasks(id, *key);
+        let earlier = of_slot.iter().filter(|other| other.id != task.id);
+        let home = match find_last_home(pass, service, earlier) {
+            Some(home) => Some(home),
+            // The slot returns after `stack rm` or a scale-down.
+            None if is_replica(task) && !task.is_canary() => recorded.get(&slot).copied(),
+            None => None,
+        };
         if home.is_none() || home.as_ref() == task.image_volume_home.as_deref() {
             continue;
         }
 
         let home = home.map(Box::new);
-        pass.edit(service, *key, task.id, |task| task.image_volume_home.clone_from(&home));
+        pass.edit(id, *key, task.id, |task| task.image_volume_home.clone_from(&home));
         Arc::make_mut(task).image_volume_home = home;
     }
 }
 
-fn find_home(state: &State, slot: &[Arc<Task>], new: &Task) -> Option<ImageVolumeHome> {
-    // A sidecar follows its primary, and a global task has no choice.
-    if slot.len() < 2 || new.slot == 0 || new.primary().is_some() {
-        return None;
-    }
+/// Takes tasks of one slot, oldest first.
+fn find_last_home<'t>(
+    pass: &PlanningPass<'_>,
+    service: &Service,
+    tasks: impl Iterator<Item = &'t Arc<Task>>,
+) -> Option<ImageVolumeHome> {
+    // The removed task of a node that is down outlasts its successors, and has older files.
+    let mut tasks = Vec::from_iter(tasks.filter(|task| task.desired_state < TaskState::Remove));
 
     // With start-first, an old task outlives its failed successor.
-    let mut earlier = Vec::from_iter(slot.iter().filter(|task| task.id != new.id));
-    if starts_first(state.service(new.service_id?)?) {
-        earlier.sort_by_key(|task| (is_live(task), task.updated_at));
+    if tasks.len() > 1 && starts_first(service) {
+        tasks.sort_by_key(|task| (is_live(task), task.updated_at));
     }
 
-    for task in earlier.into_iter().rev() {
+    for task in tasks.into_iter().rev() {
         if let Some(node) = task.node_id
-            && uses_image_volume(state, task)
+            && uses_image_volume(pass, task)
         {
             return Some(ImageVolumeHome { node, arrived_at: arrival_time(task) });
         }
@@ -56,20 +109,20 @@ fn find_home(state: &State, slot: &[Arc<Task>], new: &Task) -> Option<ImageVolum
 }
 
 /// Whether the task or one of its sidecars runs on a kept volume, or has written in one.
-fn uses_image_volume(state: &State, task: &Task) -> bool {
-    let is_reported = |task: &Task| {
-        task.status.container_status.as_ref().is_some_and(|status| status.has_image_volume)
-    };
+fn uses_image_volume(pass: &PlanningPass<'_>, task: &Task) -> bool {
     if is_reported(task) {
         return true;
     }
 
-    let (Some(service), Some(node)) = (task.service_id, task.node_id) else { return false };
-    let has_sidecars = sidecars_of(state, service).next().is_some();
-    has_sidecars
-        && state
-            .tasks_of_node(node)
-            .any(|sidecar| sidecar.primary() == Some(task.id) && is_reported(sidecar))
+    let Some(service) = task.service_id else { return false };
+    sidecars_of(pass.state, service)
+        .filter_map(|sidecar| pass.views.get(&sidecar.id))
+        .flat_map(|view| view.tasks(SlotKey::Primary(task.id)))
+        .any(|sidecar| is_reported(sidecar))
+}
+
+fn is_reported(task: &Task) -> bool {
+    task.status.container_status.as_ref().is_some_and(|status| status.has_image_volume)
 }
 
 /// Places the tasks whose home can run them, or lets them wait for their predecessor there. Returns
@@ -120,7 +173,7 @@ fn has_last_task_used_volume(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) 
 
     let slot = pass.tasks(service, key);
     let last = slot.iter().rfind(|task| task.id != new.id && task.node_id.is_some());
-    last.is_some_and(|task| uses_image_volume(pass.state, task))
+    last.is_some_and(|task| uses_image_volume(pass, task))
 }
 
 /// With start-first, the task gets a new volume on any node.

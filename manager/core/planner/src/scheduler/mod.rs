@@ -8,7 +8,7 @@ pub(crate) mod claims;
 pub(crate) mod drain_preview;
 pub(crate) mod filters;
 mod full_disk;
-mod image_volumes;
+pub(crate) mod image_volumes;
 pub(crate) mod placement_preview;
 mod rank;
 mod shortage;

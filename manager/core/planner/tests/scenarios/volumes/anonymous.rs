@@ -235,8 +235,94 @@ fn the_volume_of_an_image_pins_nothing_and_is_stale_when_its_slot_returns() {
     world.settle_for(30);
 
     assert_eq!(location(&mut world, "db.1"), first);
-    let mut returned = swarm_state::Task::clone(&world.newest("db.1"));
-    returned.status.state = TaskState::Assigned;
-    let rules = image_volume_rules(&world.state, &returned).expect("the node keeps the volume");
-    assert_eq!(rules.arrived_at, returned.created_at);
+    assert_eq!(told_arrival(&world, "db.1"), world.newest("db.1").created_at);
+}
+
+/// Returns the time before which the node of the slot takes its volumes for stale ones.
+fn told_arrival(world: &World, slot: &str) -> Timestamp {
+    let mut task = swarm_state::Task::clone(&world.newest(slot));
+    task.status.state = TaskState::Assigned;
+    image_volume_rules(&world.state, &task).expect("the node keeps the volume").arrived_at
+}
+
+/// Lets `db.1` write on n1, and then on n2, while n1 is down.
+fn failed_over() -> World {
+    let mut world = upgraded_world().service("db", 1).settled();
+    report_image_volume(&mut world, "db.1", false);
+    world.settle();
+
+    world.down("n1");
+    world.settle_for(10);
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    report_image_volume(&mut world, "db.1", false);
+    world.settled()
+}
+
+/// Removes `db`, lets the leader prune its records, and creates it again under another leader.
+fn deploy_again(mut world: World, edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    world.remove("db");
+    world.settle();
+    assert_eq!(prune_volume_records(&world.state), []);
+
+    world.elect_leader_after(10);
+    world.service_with("db", 1, edit)
+}
+
+#[test]
+fn a_service_that_is_created_again_finds_the_last_volume_of_its_image() {
+    let mut world = failed_over();
+    let arrived_at = world.newest("db.1").created_at;
+    world.node_state("n1", NodeState::Ready);
+
+    let mut world = deploy_again(world, |_| {});
+
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    assert_eq!(told_arrival(&world, "db.1"), arrived_at);
+}
+
+#[test]
+fn a_service_that_is_created_again_resumes_no_stale_volume_of_its_image() {
+    let mut world = failed_over();
+    world.node_state("n1", NodeState::Ready);
+
+    let mut world = deploy_again(world, constrain(&["node.hostname==n1"]));
+
+    assert_eq!(location(&mut world, "db.1"), "n1");
+    assert_eq!(told_arrival(&world, "db.1"), world.newest("db.1").created_at);
+}
+
+#[test]
+fn a_service_of_another_stack_inherits_no_volume_of_an_image() {
+    let mut world = deploy_again(failed_over(), label(STACK_LABEL, "other"));
+
+    world.settle();
+
+    assert_eq!(world.newest("db.1").image_volume_home, None);
+}
+
+#[test]
+fn a_slot_finds_the_last_volume_of_its_image_after_a_scale_down() {
+    let mut world = failed_over();
+    let arrived_at = world.newest("db.1").created_at;
+    world.scale("db", 0);
+    world.settle_for(1);
+    world.node_state("n1", NodeState::Ready);
+    world.settle_for(1);
+
+    world.scale("db", 1);
+
+    assert_eq!(location(&mut world, "db.1"), "n2");
+    assert_eq!(told_arrival(&world, "db.1"), arrived_at);
+}
+
+#[test]
+fn a_scale_down_keeps_the_lowest_slots_of_a_service_with_image_volumes() {
+    let mut world = upgraded_world().service("db", 2).settled();
+    report_image_volume(&mut world, "db.2", false);
+    report_image_volume(&mut world, "db.1", true);
+
+    world.scale("db", 1);
+    world.settle_for(10);
+
+    assert_eq!(location(&mut world, "db.1"), "n1");
 }
