@@ -149,6 +149,7 @@ pub(super) fn place_at_homes(
             continue;
         };
 
+        // Beside its predecessor, the task gets a new volume on any node.
         let is_unfit = failing.contains(&node) && !has_last_task_used_volume(pass, key, &task);
         if is_unfit || starts_beside_predecessor(pass, key, &task) {
             others.push((key, task));
@@ -176,8 +177,8 @@ fn has_last_task_used_volume(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) 
     last.is_some_and(|task| uses_image_volume(pass, task))
 }
 
-/// With start-first, the task gets a new volume on any node.
-fn starts_beside_predecessor(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
+/// Whether an earlier task of the slot stops only after the start of this one, as with start-first.
+pub(super) fn starts_beside_predecessor(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
     let Some(service) = new.service_id else { return false };
 
     let keeps_running = |task: &Arc<Task>| {

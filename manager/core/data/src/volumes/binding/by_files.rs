@@ -12,7 +12,6 @@ use crate::volumes::{
     obstacle::VolumeObstacle,
     records::VolumeRecords,
 };
-use swarm_specs::predicates::starts_first;
 use swarm_state::{CopyState, Service, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, claims::is_bind_path};
 
@@ -91,15 +90,11 @@ impl SlotRequest<'_, '_> {
 
 impl VolumeRecords<'_> {
     /// Returns the copy that is empty so far, and that the previous task of the slot may still fill.
-    /// Until its node has reported that, `task` may start on no other node.
+    /// Until its node has reported that, `task` may start on no other node. The caller exempts a
+    /// task whose predecessor stops only after its start.
     pub fn find_unsettled_copy(&self, task: &Task) -> Option<(NodeId, String)> {
         let owner = owner_of(self.state, task.service_id?)?;
         let slot = lasting_slot(task)?;
-
-        // The previous task stops only after the start of this one.
-        if starts_first(owner) {
-            return None;
-        }
 
         let is_awaited = |plan: &MountPlan<'_>| {
             plan.placement == DataPlacement::WithFiles && plan.claim.writes()

@@ -93,3 +93,48 @@ fn a_released_copy_is_not_blank() {
 
     assert!(!is_blank(&world));
 }
+
+/// Runs `db.1` with start-first and without a label for its data, on a blank copy on n1.
+fn overlapping_server(edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    let start_first = |spec: &mut ServiceSpec| {
+        spec.update_config.get_or_insert_default().order = Some(UpdateOrder::StartFirst);
+    };
+    let mut world = World::with_nodes(2);
+    world.label("n1", "zone", "a");
+    world.label("n2", "zone", "a");
+
+    let spec = both(both(mount("data"), start_first), edit);
+    let mut world = world.service_with("db", 1, spec).settled();
+    report(&mut world, CopyCondition::Present, true);
+    world
+}
+
+#[test]
+fn start_first_leaves_a_blank_copy_without_a_gap() {
+    let mut world = overlapping_server(|_| {});
+    let old = world.newest("db.1");
+
+    world.drain("n1");
+    world.step();
+
+    assert_eq!(world.newest("db.1").node_id, Some(world.node_id("n2")));
+    assert_eq!(world.state.task(old.id).map(|task| task.desired_state), Some(TaskState::Running));
+}
+
+#[test]
+fn start_first_awaits_the_last_report_if_the_old_task_stops_first_anyway() {
+    for (condition, is_blank, expected) in [
+        (CopyCondition::Empty, true, "n2"),
+        (CopyCondition::Present, false, "volume data is on node n1, which"),
+    ] {
+        let mut world = overlapping_server(constrain(&["node.labels.zone==a"]));
+        world.label("n1", "zone", "b");
+        world.settle_for(10);
+        assert_waits(&mut world, "db.1", "volume data is on node n1, where the previous task");
+
+        report(&mut world, condition, is_blank);
+        world.settle_for(10);
+
+        assert!(location(&mut world, "db.1").starts_with(expected), "{condition:?}");
+    }
+}
