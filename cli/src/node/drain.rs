@@ -12,7 +12,7 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wa
 use crate::volume::moves::{follow_move, start_move};
 use crate::wait::{outlast_outage, require};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_hosts::maintenance::NodeData;
 use swarm_types::volumes::{DrainWarning, VolumeUse};
@@ -22,6 +22,9 @@ use swarm_types::{
 
 /// The node is empty by then, so the scheduler needs only its next pass.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node reports on a new volume within six seconds. After this time, the command says that the
+/// report is missing.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DrainArgs {
@@ -174,7 +177,20 @@ async fn read_preview(node: NodeId, moves_volumes: bool, cli: &Cli) -> CliResult
     crate::cli::decode(text.as_deref().unwrap_or("{}").as_bytes())
 }
 
+/// Waits for the node's first report on each new volume, because an empty one holds up no drain.
 async fn read_node_data(node: NodeId, cli: &Cli) -> CliResult<NodeData> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    loop {
+        let data = poll_node_data(node, cli).await?;
+        if !data.awaits_report() || Instant::now() >= deadline {
+            return Ok(data);
+        }
+
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn poll_node_data(node: NodeId, cli: &Cli) -> CliResult<NodeData> {
     let uses = outlast_outage(async || read_volume_uses(node, cli).await).await?;
     let immovable = read_preview(node, false, cli).await?.immovable_data;
     let status = outlast_outage(async || read_node(node.as_str(), cli).await).await?.status;

@@ -188,6 +188,32 @@ fn a_drain_needs_a_flag_for_a_slot_that_waits_for_its_data() {
 }
 
 #[test]
+fn a_drain_waits_for_the_report_that_a_new_volume_is_empty() {
+    let mut node = node('x', "h1", Value::Null);
+    node["Status"]["State"] = "ready".into();
+    node["Spec"]["Availability"] = "drain".into();
+    let unchecked = json!([{"Volume": "data", "Service": "web", "Slot": 1, "Node": "h1",
+        "Sticky": true, "Unchecked": true}]);
+    let polls = AtomicU32::new(0);
+    let daemon = FakeDaemon::new(move |request| {
+        let response = match request.route.as_str() {
+            "GET /swarm/volume-uses" if polls.fetch_add(1, Ordering::SeqCst) < 2 => {
+                unchecked.clone()
+            }
+            "GET /nodes" => json!([node]),
+            route if route.contains(" /nodes/") => node.clone(),
+            "GET /swarm/volume-uses" | "GET /tasks" | "GET /services" => json!([]),
+            _ => json!({}),
+        };
+        Some((200, response.to_string()))
+    });
+
+    let run = daemon.run("node drain h1");
+
+    assert!(run.code == 0 && run.out.contains("Node h1 is drained."), "{run:?}");
+}
+
+#[test]
 fn an_update_fails_if_its_constraint_excludes_the_data() {
     let mut pending = task(11, "pending", "ready");
     pending["Status"]["Err"] = "volume rows is on node h1".into();

@@ -17,6 +17,12 @@ pub struct NodeData {
 }
 
 impl NodeData {
+    /// Whether a report of the node may soon show that some of the data is empty.
+    #[must_use]
+    pub fn awaits_report(&self) -> bool {
+        !self.is_down && self.uses.iter().any(|used| used.is_unchecked)
+    }
+
     /// Returns one sentence for each use whose slot would wait for the node after a drain.
     #[must_use]
     pub fn describe_waits(&self) -> Vec<String> {
@@ -83,7 +89,13 @@ impl NodeData {
 
 fn describe_wait(used: &VolumeUse) -> String {
     let noun = if is_bind_path(&used.volume) { "path" } else { "volume" };
-    format!("{} cannot run without {noun} {} on node {}", used.slot_name(), used.volume, used.node)
+    let data = format!("{noun} {} on node {}", used.volume, used.node);
+
+    if used.is_unchecked {
+        format!("{} may have files in {data}, which has not reported on it yet", used.slot_name())
+    } else {
+        format!("{} cannot run without {data}", used.slot_name())
+    }
 }
 
 #[cfg(test)]
@@ -100,6 +112,7 @@ mod tests {
                 slot: 1,
                 node: "h2".into(),
                 sticky: !word.starts_with('~'),
+                is_unchecked: false,
             }
         };
         let uses = Vec::from_iter(text.split(' ').map(parse_use));
@@ -116,6 +129,20 @@ mod tests {
 
         assert!(refusal.starts_with("db.1 cannot run without volume rows on node h2\nUse "));
         assert!(refusal.contains("--move-volumes") && refusal.contains("--leave-data"));
+    }
+
+    #[test]
+    fn a_refusal_says_what_the_node_has_not_reported() {
+        let mut data = parse("db:rows");
+        data.uses[0].is_unchecked = true;
+
+        let refusal = data.describe_refusal(false).unwrap();
+
+        assert!(
+            refusal.starts_with("db.1 may have files in volume rows on node h2, which has not")
+        );
+        assert!(data.awaits_report());
+        assert!(!NodeData { is_down: true, ..data }.awaits_report());
     }
 
     #[test]

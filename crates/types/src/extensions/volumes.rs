@@ -249,6 +249,10 @@ pub struct VolumeUse {
     pub node: String,
     /// Whether the slot waits for that node. Otherwise it may start elsewhere, without its data.
     pub sticky: bool,
+    /// Whether the use counts only because the node has yet to report if the copy has files. Only
+    /// the list for one node says so.
+    #[serde(rename = "Unchecked", default, skip_serializing_if = "crate::is_default")]
+    pub is_unchecked: bool,
 }
 
 impl VolumeUse {
@@ -268,8 +272,11 @@ impl VolumeUse {
             (DrainWarningKind::Volume, "volume")
         };
 
-        let text =
+        let mut text =
             format!("{noun} {} stays on {}: {} {effect}", self.volume, self.node, self.slot_name());
+        if self.is_unchecked {
+            text.push_str(" (the node has not reported yet whether it has files)");
+        }
         DrainWarning { kind, name: self.volume.clone(), tasks, text }
     }
 

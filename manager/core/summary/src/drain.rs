@@ -279,6 +279,7 @@ fn describe_data(
                 slot: task.slot,
                 node: state.hostname(node),
                 sticky: false,
+                is_unchecked: false,
             };
             warnings.push(used.describe_drain(vec![name.clone()], Some(true)));
         }

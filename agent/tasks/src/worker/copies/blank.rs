@@ -21,7 +21,7 @@ pub(super) enum MountedFiles {
 #[derive(Debug, PartialEq)]
 pub(super) enum BlankVerdict {
     Blank,
-    /// The copy is blank unless its task writes within [`BLANK_DELAY`].
+    /// The copy is blank unless its task writes within [`BLANK_DELAY`]. It stays unchecked until then.
     Undecided,
     NotBlank,
 }
@@ -41,8 +41,9 @@ pub(super) fn judge_blank(
     match (condition, files) {
         (CopyCondition::Empty, _) => BlankVerdict::Blank,
         (CopyCondition::Present, Some(MountedFiles::NoneSince(since))) => {
-            let is_known = claim.is_blank == Some(true);
-            if is_known || since + BLANK_DELAY <= now {
+            // In any other condition, a copy that is not blank counts as one with files.
+            let is_checked = claim.condition != CopyCondition::Unchecked;
+            if is_checked || since + BLANK_DELAY <= now {
                 BlankVerdict::Blank
             } else {
                 BlankVerdict::Undecided
@@ -56,7 +57,7 @@ pub(super) fn judge_blank(
 mod tests {
     use super::*;
     use BlankVerdict::{Blank, NotBlank, Undecided};
-    use CopyCondition::{Empty, Lost, Present};
+    use CopyCondition::{Empty, Lost, Present, Unchecked};
     use CopyRole::{Current, Released};
 
     #[test]
@@ -65,22 +66,23 @@ mod tests {
         let now = start + BLANK_DELAY;
         let [long, short] = [start, now].map(|since| Some(MountedFiles::NoneSince(since)));
 
-        for (role, is_blank, condition, files, expected) in [
-            (Current, Some(false), Empty, None, Blank),
-            (Current, Some(false), Present, long, Blank),
-            (Current, Some(false), Present, short, Undecided),
-            (Current, Some(true), Present, short, Blank),
-            (Current, Some(true), Present, Some(MountedFiles::Found), NotBlank),
-            (Current, Some(true), Present, None, NotBlank),
-            (Current, Some(true), Lost, long, NotBlank),
-            (Current, None, Empty, None, NotBlank),
-            (Released, Some(true), Empty, None, NotBlank),
+        for (role, stored, is_blank, condition, files, expected) in [
+            (Current, Present, Some(false), Empty, None, Blank),
+            (Current, Unchecked, Some(false), Present, long, Blank),
+            (Current, Unchecked, Some(false), Present, short, Undecided),
+            (Current, Present, Some(false), Present, short, Blank),
+            (Current, Present, Some(true), Present, short, Blank),
+            (Current, Present, Some(true), Present, Some(MountedFiles::Found), NotBlank),
+            (Current, Present, Some(true), Present, None, NotBlank),
+            (Current, Present, Some(true), Lost, long, NotBlank),
+            (Current, Present, None, Empty, None, NotBlank),
+            (Released, Present, Some(true), Empty, None, NotBlank),
         ] {
             let claim = ClaimedCopy {
                 name: "data".into(),
                 recorded_at: swarm_types::Timestamp::default(),
                 role,
-                condition: Present,
+                condition: stored,
                 is_protected: true,
                 is_exclusive: false,
                 is_blank,

@@ -9,6 +9,7 @@
 //!   no manager.
 //! - A volume leaves the condition `Unchecked` only with a marker or as lost or exempt, so a failed
 //!   write causes no false loss.
+//! - A new copy stays `Unchecked` until its task has written, or has had the time to do so.
 //! - A copy is reported as blank only while the executor watches for its first file.
 //! - `Empty` comes only from a read that began after the last task of the copy had ended.
 

@@ -194,7 +194,10 @@ impl CopyMonitor {
         let reports_special_file =
             claim.role == CopyRole::Current && is_special_file && !claim.is_special_file;
 
-        if should_report(claim, condition) || reports_blank || reports_special_file {
+        // The managers would take `Present` for a copy with files.
+        let reports_condition = should_report(claim, condition) && blank != BlankVerdict::Undecided;
+
+        if reports_condition || reports_blank || reports_special_file {
             let report = CopyReport { is_blank, is_special_file, ..report(claim, condition) };
             reports.insert(claim.name.clone(), report);
             return Ok(NextCheck::Soon);
@@ -210,7 +213,7 @@ impl CopyMonitor {
         }
     }
 
-    /// Also watches each copy that the managers take for one without files.
+    /// Also watches each copy whose first file would be news to the managers.
     async fn check_blank(
         &mut self,
         CheckInput { claim, is_mounted }: &CheckInput,
@@ -223,7 +226,7 @@ impl CopyMonitor {
         };
         let verdict = judge_blank(claim, condition, files, Instant::now());
         let is_empty = condition == CopyCondition::Empty && observed.is_empty() == Some(true);
-        if verdict != BlankVerdict::Blank && !is_empty {
+        if verdict == BlankVerdict::NotBlank && !is_empty {
             return Ok(verdict);
         }
 

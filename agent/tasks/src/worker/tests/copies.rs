@@ -62,6 +62,14 @@ async fn mount_empty_volume(is_blank: Option<bool>) -> Fixture {
     fixture
 }
 
+/// Runs the first task on an empty volume that the managers know nothing about.
+async fn mount_new_volume() -> Fixture {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.install_volume(NAME, 0);
+    send_claims(&mut fixture, &[claim(CopyCondition::Unchecked, Some(false))], &[task(1)]).await;
+    fixture
+}
+
 async fn reported(fixture: &Fixture) -> Option<CopyCondition> {
     tokio::time::sleep(Duration::from_secs(3)).await;
     fixture.worker.copy_reports_rx.borrow().get(NAME).map(|report| report.condition)
@@ -142,7 +150,7 @@ async fn a_successor_is_rejected_before_its_volumes_arrive() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mounted_copy_is_blank_after_a_delay_and_until_its_first_file() {
-    let fixture = mount_empty_volume(Some(false)).await;
+    let fixture = mount_new_volume().await;
     assert_eq!(report_after(&fixture, 3000).await, None);
     assert_eq!(report_after(&fixture, 4000).await, Some((CopyCondition::Present, true)));
 
@@ -151,7 +159,24 @@ async fn a_mounted_copy_is_blank_after_a_delay_and_until_its_first_file() {
 
     // The task deletes its file.
     fixture.engine.set_volume_writes(NAME, 0);
-    assert_eq!(report_after(&fixture, 120_000).await, None);
+    assert_eq!(report_after(&fixture, 120_000).await, Some((CopyCondition::Present, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_copy_is_reported_with_its_first_file() {
+    let fixture = mount_new_volume().await;
+    assert_eq!(report_after(&fixture, 1000).await, None);
+
+    fixture.engine.set_volume_writes(NAME, 1);
+
+    assert_eq!(report_after(&fixture, 10).await, Some((CopyCondition::Present, false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_copy_that_counts_as_filled_is_reported_at_once() {
+    let fixture = mount_empty_volume(Some(false)).await;
+
+    assert_eq!(report_after(&fixture, 500).await, Some((CopyCondition::Present, true)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use swarm_specs::predicates::is_desired;
 use swarm_state::{Service, State, VolumeMove};
 use swarm_types::{
     NodeId,
+    claims::CopyCondition,
     volumes::{VolumeMoveStatus, VolumeRestoreStatus, VolumeUse},
 };
 
@@ -67,12 +68,14 @@ pub fn volume_uses<'a>(
                     continue;
                 }
 
+                let is_unchecked = copy.condition == CopyCondition::Unchecked;
                 uses.push(VolumeUse {
                     volume: volume.name.clone(),
                     service: service.clone(),
                     slot: slot.unwrap_or(0),
                     node: copy.hostname.clone(),
                     sticky: is_sticky || may_wait && has_files,
+                    is_unchecked: on_node.is_some() && !is_sticky && is_unchecked,
                 });
             }
         }

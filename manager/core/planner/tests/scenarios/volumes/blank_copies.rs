@@ -138,3 +138,25 @@ fn start_first_awaits_the_last_report_if_the_old_task_stops_first_anyway() {
         assert!(location(&mut world, "db.1").starts_with(expected), "{condition:?}");
     }
 }
+
+#[test]
+fn a_drain_learns_that_the_node_has_not_reported_on_a_copy() {
+    let list_unchecked = |world: &World| {
+        let services = world.state.services().map(|service| &**service);
+        let uses = volume_uses(&world.state, services, Some(world.node_id("n1")));
+        Vec::from_iter(uses.iter().map(|used| used.is_unchecked))
+    };
+    let mut world = World::with_nodes(1).service_with("db", 1, mount("data")).settled();
+    assert_eq!(list_unchecked(&world), [true]);
+
+    report(&mut world, CopyCondition::Present, false);
+    assert_eq!(list_unchecked(&world), [false]);
+
+    // The next task starts on a copy that was empty.
+    world.scale("db", 0);
+    world.settle();
+    report(&mut world, CopyCondition::Empty, true);
+    world.scale("db", 1);
+    world.settle();
+    assert_eq!(list_unchecked(&world), [true]);
+}
