@@ -22,20 +22,12 @@ pub(super) fn may_have_check(config: &ContainerConfig, image: Option<&ImageConfi
     kind.is_some_and(|kind| kind != "NONE")
 }
 
-/// Whether the task writes a named volume or a bind that is missing or empty. Must precede their
+/// Whether the task writes a named volume or a bind that may be empty. Must precede their
 /// creation, because the engine fills a new volume from the image.
 pub(super) async fn has_new_mount(data: &dyn LocalData, config: &ContainerConfig) -> bool {
     for mount in config.spec.mounts.iter().filter(|mount| may_hold_data(config, mount)) {
         let is_new = match data.observe_copy(&mount.source).await {
-            Ok(CopyObservation::Missing) => true,
-            Ok(CopyObservation::Path { is_empty }) => is_empty,
-            Ok(CopyObservation::Volume(directory)) => directory.is_empty,
-            Ok(
-                CopyObservation::Importing
-                | CopyObservation::Exempt
-                | CopyObservation::SpecialFile
-                | CopyObservation::Hidden,
-            ) => false,
+            Ok(observed) => may_be_new(observed),
             // A source that is slow or unreadable may be new, and a late failure does less harm.
             Err(error) => {
                 tracing::debug!(task = %config.task_id, %error, "could not read a mount's source");
@@ -48,6 +40,16 @@ pub(super) async fn has_new_mount(data: &dyn LocalData, config: &ContainerConfig
     }
 
     false
+}
+
+fn may_be_new(observed: CopyObservation) -> bool {
+    match observed {
+        CopyObservation::Path { is_empty } => is_empty,
+        CopyObservation::Volume(directory) => directory.is_empty,
+        CopyObservation::Importing | CopyObservation::SpecialFile => false,
+        // The agent does not read network storage, where a first start is slowest.
+        CopyObservation::Missing | CopyObservation::Exempt | CopyObservation::Hidden => true,
+    }
 }
 
 fn may_hold_data(config: &ContainerConfig, mount: &Mount) -> bool {
@@ -79,6 +81,18 @@ pub(super) fn find_open_timeout(
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn files_that_the_agent_does_not_read_may_be_new() {
+        for (observed, expected) in [
+            (CopyObservation::Exempt, true),
+            (CopyObservation::Hidden, true),
+            (CopyObservation::SpecialFile, false),
+            (CopyObservation::Path { is_empty: false }, false),
+        ] {
+            assert_eq!(may_be_new(observed), expected, "{observed:?}");
+        }
+    }
 
     #[test]
     fn the_timeout_of_a_marked_container_ends_with_the_first_check_after_it() {
