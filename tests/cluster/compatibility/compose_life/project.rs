@@ -153,8 +153,15 @@ impl Project {
             _ => rng.choose(&[None, None, Some("uploads")]),
         };
 
-        // Each deployment with a missing program takes a minute, so that case is rare.
-        let check = if one_in(rng, 12) {
+        // The worker has the image of the application.
+        let image = usize::from(name != "db");
+        let has_anonymous_volume = one_in(rng, 3);
+
+        // Each deployment with a missing program takes a minute, so that case is rare. On new data
+        // it would take ten, because no check ends a first start.
+        let has_data =
+            named_volume.is_some() || has_anonymous_volume || self.images[image].declares_volume;
+        let check = if !has_data && one_in(rng, 2) {
             MissingProgram
         } else {
             rng.choose(&[Absent, Absent, Absent, Passing, Passing, SlowWithStartPeriod, Slow])
@@ -162,8 +169,7 @@ impl Project {
 
         Service {
             name,
-            // The worker has the image of the application.
-            image: usize::from(name != "db"),
+            image,
             restart: rng.choose(&[
                 None,
                 Some("no"),
@@ -176,7 +182,7 @@ impl Project {
             check,
             replicas: rng.choose(&[1, 1, 1, 2]),
             named_volume,
-            has_anonymous_volume: one_in(rng, 3),
+            has_anonymous_volume,
             port: None,
             address: None,
             dependency,
@@ -307,5 +313,29 @@ impl HealthCheck {
         };
 
         Some(json!({"test": test, "interval": "3s", "retries": 1, "start_period": start_period}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HealthCheck, Project, SeededRng};
+
+    #[test]
+    fn only_a_service_without_data_has_a_check_that_never_passes() {
+        let mut count = 0;
+        for seed in 0..200 {
+            let project = Project::draw(seed, &mut SeededRng::new(seed));
+
+            for service in &project.services {
+                if service.check == HealthCheck::MissingProgram {
+                    count += 1;
+                    assert!(service.named_volume.is_none(), "{project:?}");
+                    assert!(!service.has_anonymous_volume, "{project:?}");
+                    assert!(!project.images[service.image].declares_volume, "{project:?}");
+                }
+            }
+        }
+
+        assert!(count > 0, "no seed has such a check");
     }
 }
