@@ -48,7 +48,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(clap::Subcommand, Debug)]
 enum BackupCommand {
-    /// Accept that data has shrunk or a retention is shorter, and let the earlier backups expire
+    /// Accept that data has shrunk, has left its mount or has a shorter retention
     #[command(override_usage = "[OPTIONS] NAME [NAME...]")]
     Accept(losses::LossArgs),
     /// Stop the backups; the existing ones stay

@@ -21,7 +21,7 @@ const CHECKS: &[Check<ClusterWithBucket>] = &[
     ("the leader crashes", the_leader_crashes),
     ("a deposed leader still reaches the bucket", the_leader_is_deposed),
     ("the bucket becomes unreachable", the_bucket_is_unreachable),
-    ("the disk of the worker has no space for the copy", the_disk_of_the_worker_is_full),
+    ("a disk of the worker is full, and then unmounted", the_disk_of_the_worker_is_full),
     ("a dead host that returns is no second home", a_dead_host_returns),
     ("a directory is full, and then unmounted", a_directory_is_full_and_unmounted),
 ];
@@ -172,7 +172,11 @@ fn the_disk_of_the_worker_is_full(site: &ClusterWithBucket) -> Result<()> {
     .ok()?;
     site.shell(1, "swarm backup run")?.fails_with("a consistent copy needs")?;
     site.shell(WORKER, "mount -o remount,size=40m small")?.ok()?;
-    site.shell(1, "swarm backup run; swarm service rm bound")?.ok().map(drop)
+    site.shell(1, "swarm backup run")?.ok()?;
+
+    site.shell(WORKER, "umount --lazy small")?.ok()?;
+    site.shell(1, "swarm backup run")?.fails_with("is not mounted")?;
+    site.shell(1, "swarm service rm bound")?.ok().map(drop)
 }
 
 fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {

@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use swarm_types::{
     Labels, Timestamp, VolumeOptions,
     access::{MountScope, PauseScope},
+    backups::mounts::SourceMount,
     deploy::{NodeSurvey, SurveyRequest},
     framing::Framing,
 };
@@ -62,6 +63,9 @@ pub enum Request {
         /// preload, and needs space for a copy of all files.
         #[serde(default)]
         offers_preload: bool,
+        /// By name. The node saves nothing unless it has these mounts.
+        #[serde(default)]
+        expected_mounts: BTreeMap<String, Vec<SourceMount>>,
     },
     Dump(DumpRequest),
     Restore(RestoreRequest),
@@ -80,6 +84,9 @@ pub struct DumpRequest {
     #[serde(default)]
     pub container: Option<String>,
     pub scope: MountScope,
+    /// The node runs no command unless it has these mounts.
+    #[serde(default)]
+    pub expected_mounts: Vec<SourceMount>,
 }
 
 /// Stages a snapshot, unless this attempt has done so.

@@ -2,6 +2,7 @@
 //! their endpoints ([`status`]), and the stream with the state of the cluster.
 
 pub mod epochs;
+pub mod mounts;
 pub mod policy;
 pub mod recovery;
 mod state_stream;

@@ -37,7 +37,7 @@ use crate::{
     error::{Result, refused},
     tree::{Fingerprint, TreeBuilder},
 };
-use backups::CacheDirectory;
+use backups::{BackupGroup, CacheDirectory};
 use directories::open_data;
 use engine::{check_users, find_outgoing_ids, find_plain, remove_unused, require_volume};
 use staging::{IMPORT_ATTEMPT, Staging, TREE_NAME};
@@ -147,8 +147,10 @@ impl NodeVolumes {
             Request::Send(pass) => moves::send(engine, channel, pass, now),
             Request::Receive(pass) => moves::receive(engine, channel, pass),
             Request::Abort { volume, attempt } => backups::abort(engine, volume, *attempt),
-            Request::BackUp { names, freeze_limit, pause, .. } => {
-                backups::back_up(engine, channel, names, *freeze_limit, pause, &self.caches)
+            Request::BackUp { names, freeze_limit, pause, expected_mounts, .. } => {
+                let group =
+                    BackupGroup { names, freeze_limit: *freeze_limit, pause, expected_mounts };
+                backups::back_up(engine, channel, &group, &self.caches)
             }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
             Request::Restore(request) => backups::restore(engine, request, &mut |staging| {

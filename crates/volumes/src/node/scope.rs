@@ -219,6 +219,7 @@ mod tests {
             command: "true".into(),
             container: None,
             scope: scope.clone(),
+            expected_mounts: Vec::new(),
         };
         [
             Request::BackUp {
@@ -227,6 +228,7 @@ mod tests {
                 scopes,
                 pause: PauseScope::Any,
                 offers_preload: true,
+                expected_mounts: [].into(),
             },
             Request::Dump(dump),
             Request::Restore(RestoreRequest { scope: scope.clone(), ..restore_request(name, 1) }),
@@ -291,6 +293,7 @@ mod tests {
                 command: "true".into(),
                 container: Some(id.into()),
                 scope: MountScope::Any,
+                expected_mounts: Vec::new(),
             };
             check_request(&node.engine, &Request::Dump(dump))
         };

@@ -123,12 +123,14 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
             selected.try_for_each(|source| require_retention_grant(view, source))?;
         }
 
-        require_one_node(view, &selection, |source| source.shrunk_from().is_some())?;
+        let has_loss =
+            |source: &BackupSource| source.shrunk_from().is_some() || source.may_lack_mount();
+        require_one_node(view, &selection, has_loss)?;
 
         let changes = accept_shrinkage(&view.state, &selects);
         let changed = Vec::from_iter(changes.iter().map(Change::key));
         let is_affected = |id| is_accepted(view, &changed, id);
-        let scope = "data whose shrinkage holds its earlier snapshots";
+        let scope = "data whose shrinkage holds its earlier snapshots, or that lacks a mount";
         plan_selection(view, request, &selection, changes, is_affected, scope, ())
     };
 

@@ -14,6 +14,7 @@ use swarm_types::{
     backups::{
         BackupKey, BackupTarget,
         epochs::{RestoredState, TargetClaim},
+        mounts::SourceMount,
         policy::{DEFAULT_MIN_AGE, Retention},
     },
 };
@@ -123,6 +124,17 @@ pub struct BackupSource {
     pub dated_under: Option<Retention>,
     #[serde(default = "crate::upgrade::unmeasured_usage")]
     pub usage: RepositoryUsage,
+    /// `None` if the last snapshot has needed no mount, and once the operator has accepted that one
+    /// is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_mounts: Option<SavedMounts>,
+}
+
+/// The mounts from which a node has read the last snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedMounts {
+    pub node: NodeId,
+    pub mounts: Vec<SourceMount>,
 }
 
 /// What the repository of a volume or a bind takes in the target. The state and the images are not
@@ -327,7 +339,25 @@ impl BackupSource {
             deletable: None,
             dated_under: None,
             usage: RepositoryUsage::EMPTY,
+            saved_mounts: None,
         }
+    }
+
+    /// Returns the mounts without which the next backup would save other files than the data.
+    /// Another node needs the same network shares, but may have other disks.
+    #[must_use]
+    pub fn expected_mounts(&self) -> Vec<SourceMount> {
+        let Some(saved) = &self.saved_mounts else { return Vec::new() };
+        let is_same_node = self.location().is_some_and(|location| location.node == saved.node);
+
+        saved.mounts.iter().filter(|mount| is_same_node || mount.is_network).cloned().collect()
+    }
+
+    /// Whether the last backup has failed, and a missing mount may be the cause.
+    #[must_use]
+    pub fn may_lack_mount(&self) -> bool {
+        let has_failed = self.last_backup.as_ref().is_some_and(|last| last.failure.is_some());
+        has_failed && !self.expected_mounts().is_empty()
     }
 
     /// Returns `state`, `images`, the name of a volume or the path of a bind.

@@ -31,7 +31,7 @@ use swarm_state::{
 use swarm_store::{ProposeError, Store};
 use swarm_types::{
     Actor, Timestamp,
-    backups::{BackupFault, status::BackupTargetOwner},
+    backups::{BackupFault, mounts::SourceMount, status::BackupTargetOwner},
     schedule::format_duration,
 };
 use tokio::{
@@ -470,7 +470,12 @@ impl StepJob {
     }
 }
 
-fn to_output(snapshots: Vec<Snapshot>) -> StepOutput {
+fn to_output(mut snapshots: Vec<Snapshot>) -> StepOutput {
+    let mut mounts = BTreeMap::new();
+    for snapshot in &mut snapshots {
+        mounts.insert(snapshot.id.clone(), SourceMount::take_from(&mut snapshot.labels));
+    }
+
     let snapshots = snapshots.into_iter().map(
         |Snapshot { id, time, hostname, files, bytes, added_bytes, stream, .. }| BackupSnapshot {
             id,
@@ -483,5 +488,5 @@ fn to_output(snapshots: Vec<Snapshot>) -> StepOutput {
             ..BackupSnapshot::default()
         },
     );
-    StepOutput { snapshots: snapshots.collect(), ..StepOutput::default() }
+    StepOutput { snapshots: snapshots.collect(), mounts, ..StepOutput::default() }
 }

@@ -42,7 +42,14 @@ pub(in crate::controllers) async fn prove_order(
             None => None,
         };
         let budget = source.stack().and_then(|stack| budgets.get(stack)).cloned();
-        orders.push(DataOrder { name, proof, dump, destination: destination.clone(), budget });
+        orders.push(DataOrder {
+            name,
+            proof,
+            dump,
+            expected_mounts: source.expected_mounts(),
+            destination: destination.clone(),
+            budget,
+        });
     }
 
     let location = &data[0].location;

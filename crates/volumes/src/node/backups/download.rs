@@ -16,7 +16,7 @@ use swarm_backup_job::{BackupProcess, Transfer};
 use swarm_engine_settings::IdMapping;
 use swarm_files::beneath::{Directory, Inode, descriptor_path};
 use swarm_protocol::volumes::{RestoreRequest, VolumeError};
-use swarm_types::Labels;
+use swarm_types::{Labels, backups::mounts::SourceMount};
 
 /// What a restore must know besides the files.
 pub(crate) struct RestoredTree {
@@ -34,6 +34,8 @@ pub(crate) fn download(
 ) -> Result<RestoredTree> {
     let mut snapshot = run_transfer(stream, Transfer::Describe, wait_for_snapshot)?;
     check_origin(&mut snapshot.labels, &request.origin_scope)?;
+    // They describe the former host, and are no label of the new volume.
+    SourceMount::take_from(&mut snapshot.labels);
 
     let destination = &request.volume;
     let contents = SnapshotContents::take_from(&mut snapshot.labels)?;

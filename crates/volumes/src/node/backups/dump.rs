@@ -2,6 +2,7 @@
 
 use super::{
     contents::SnapshotContents,
+    host_mounts::check_mounts,
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
@@ -40,7 +41,8 @@ pub(crate) fn save_dump(
     stream: &mut Duplex<'_>,
     request: &DumpRequest,
 ) -> Result {
-    let location = DataPath::require(engine, &request.name)?;
+    let mut location = DataPath::require(engine, &request.name)?;
+    check_mounts(engine, &mut location, &request.expected_mounts)?;
     let mut output = engine.run_in_task(&request.task, &request.command)?;
 
     let head = read_head(&mut output, stream)?;

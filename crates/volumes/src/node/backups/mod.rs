@@ -5,6 +5,7 @@
 //! - A snapshot has the files of one instant, or the whole output of a command that has succeeded.
 //! - Only `freeze_journal.rs` freezes a container, and it records the container first. So the
 //!   freeze ends after any crash.
+//! - A source that lacks a mount of its last snapshot gets no new one.
 //! - A restore deletes only files that it has written itself.
 
 mod cache_directory;
@@ -17,6 +18,7 @@ mod freeze;
 mod freeze_journal;
 mod freezer;
 mod frozen;
+mod host_mounts;
 mod present_files;
 mod relay;
 mod restore;
@@ -37,4 +39,4 @@ pub use frozen::{
     Preload,
 };
 pub(super) use restore::{abort, restore};
-pub(super) use save::back_up;
+pub(super) use save::{BackupGroup, back_up};

@@ -7,6 +7,7 @@ use super::{
     freeze::FreezeOrder,
     freezer::FreezerProcess,
     frozen::SourceTree,
+    host_mounts::check_mounts,
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
@@ -15,22 +16,37 @@ use crate::{
     error::Result,
     node::engine::{Engine, find_outgoing_ids},
 };
-use std::{fs::File, time::Duration};
+use std::{collections::BTreeMap, fs::File, time::Duration};
 use swarm_backup_job::{PreloadOrder, Transfer};
 use swarm_files::beneath::descriptor_path;
 use swarm_protocol::volumes::VolumeError;
-use swarm_types::access::PauseScope;
+use swarm_types::{access::PauseScope, backups::mounts::SourceMount};
+
+/// The fields of [`Request::BackUp`](swarm_protocol::volumes::Request::BackUp).
+pub(crate) struct BackupGroup<'a> {
+    pub(crate) names: &'a [String],
+    pub(crate) freeze_limit: Duration,
+    pub(crate) pause: &'a PauseScope,
+    pub(crate) expected_mounts: &'a BTreeMap<String, Vec<SourceMount>>,
+}
 
 pub(crate) fn back_up(
     engine: &dyn Engine,
     stream: &mut Duplex<'_>,
-    names: &[String],
-    freeze_limit: Duration,
-    pause: &PauseScope,
+    &BackupGroup { names, freeze_limit, pause, expected_mounts }: &BackupGroup<'_>,
     caches: &CacheDirectory,
 ) -> Result {
-    let locate_all =
-        || names.iter().map(|name| DataPath::require(engine, name)).collect::<Result<Vec<_>>>();
+    let locate_all = || -> Result<Vec<DataPath>> {
+        let mut locations = Vec::new();
+        for name in names {
+            let mut location = DataPath::require(engine, name)?;
+            let expected = expected_mounts.get(name).map(Vec::as_slice).unwrap_or_default();
+            check_mounts(engine, &mut location, expected)?;
+            locations.push(location);
+        }
+        Ok(locations)
+    };
+
     let mut order = FreezeOrder {
         locations: locate_all()?,
         limit: freeze_limit,
@@ -50,7 +66,9 @@ pub(crate) fn back_up(
 
     // The engine responds after a removal that has begun.
     if locate_all()? != order.locations {
-        return Err(VolumeError::Interrupted("a volume was replaced during the copy".to_owned()));
+        return Err(VolumeError::Interrupted(
+            "a volume or a mount was replaced during the copy".to_owned(),
+        ));
     }
 
     for (location, mut copy) in order.locations.into_iter().zip(copies) {

@@ -285,7 +285,8 @@ fn explain_refused_run(state: &State, requester: &Requester) -> BackupError {
 /// label that kept more. They expire with the next backup. The client must be an admin of the
 /// cluster, or pass [`may_shorten_retention`](super::may_shorten_retention).
 ///
-/// For the state, it also accepts that a former owner of the target was seen.
+/// It also accepts that a mount of the last snapshot is gone, and for the state that a former owner
+/// of the target was seen.
 #[must_use]
 pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) -> Vec<Change> {
     let Some(settings) = state.backups().settings() else { return Vec::new() };
@@ -294,6 +295,9 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = None);
+        if source.may_lack_mount() {
+            source.saved_mounts = None;
+        }
 
         // Retired data has no labels that could give it new dates.
         if !source.is_retired {

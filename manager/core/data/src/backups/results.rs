@@ -17,9 +17,13 @@ use std::{
 use swarm_specs::defaults::SKEW_MAX;
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupSettings, BackupSnapshot, BackupSource, BackupTables,
-    Change, Cluster, Object, Requester, SavedImage, SnapshotLoss, State,
+    Change, Cluster, Object, Requester, SavedImage, SavedMounts, SnapshotLoss, State,
 };
-use swarm_types::{Timestamp, backups::BackupFault, limits::printable};
+use swarm_types::{
+    Timestamp,
+    backups::{BackupFault, mounts::SourceMount},
+    limits::printable,
+};
 
 /// Why a step, or its backup of one source, has failed.
 #[derive(Debug, Clone)]
@@ -42,6 +46,8 @@ pub struct StepOutput {
     /// The errors of the sources that a backup has left out, by their position in the step.
     /// `snapshots` skips them.
     pub failures: BTreeMap<usize, StepError>,
+    /// The mounts from which a backup has read, by the id of the snapshot.
+    pub mounts: BTreeMap<String, Vec<SourceMount>>,
     /// The contents of a snapshot of the images.
     pub images: Vec<SavedImage>,
     /// The records in a snapshot of the state.
@@ -101,7 +107,8 @@ pub fn record_step(
                     update_dates(state, settings, data_of(step, index), source);
                 }
 
-                let result = outcome.and_then(|output| record_snapshot(source, output, index, now));
+                let result =
+                    outcome.and_then(|output| record_snapshot(source, step, output, index, now));
                 if result.is_ok() {
                     saved.push(index);
                 }
@@ -179,6 +186,7 @@ fn data_of(step: &BackupStep, index: usize) -> Option<&CoveredData> {
 
 fn record_snapshot(
     source: &mut BackupSource,
+    step: &BackupStep,
     output: &StepOutput,
     index: usize,
     now: Timestamp,
@@ -189,6 +197,13 @@ fn record_snapshot(
     if snapshot.time.since(now) > SKEW_MAX {
         snapshot.clock_time = Some(now);
     }
+
+    source.saved_mounts = match (&step.action, output.mounts.get(&snapshot.id)) {
+        (StepAction::SaveData(node, _), Some(mounts)) if !mounts.is_empty() => {
+            Some(SavedMounts { node: *node, mounts: mounts.clone() })
+        }
+        _ => None,
+    };
 
     add_snapshot(source, snapshot);
     source.images.clone_from(&output.images);

@@ -243,7 +243,9 @@ pub fn follow_data(state: &State, name: &str, from: NodeId, to: NodeId) -> Vec<C
     let replaced = on(to)
         .filter(|(other, _)| !other.is_retired)
         .map(|(other, _)| BackupSource { is_retired: true, ..(**other).clone() });
-    let changed =
-        replaced.chain([BackupSource { subject, is_retired: false, ..(**source).clone() }]);
+    // The files are where the move or the restore has put them, whatever the former node had mounted.
+    let followed =
+        BackupSource { subject, is_retired: false, saved_mounts: None, ..(**source).clone() };
+    let changed = replaced.chain([followed]);
     changed.map(|source| Change::update(Object::BackupSource(Arc::new(source)))).collect()
 }

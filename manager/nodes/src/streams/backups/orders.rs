@@ -17,7 +17,9 @@ use swarm_data::backups::SpareShare;
 use swarm_state::{BackupRunKind, BackupSettings, SavedImage, State};
 use swarm_types::{
     Labels, NodeId, Timestamp,
-    backups::{BackupHeader, BackupKey, BackupTarget, FORMAT, TRAILER, VERSION},
+    backups::{
+        BackupHeader, BackupKey, BackupTarget, FORMAT, TRAILER, VERSION, mounts::SourceMount,
+    },
 };
 use tokio::sync::watch;
 
@@ -65,6 +67,8 @@ pub struct DataOrder {
     pub name: String,
     pub proof: MountProof<Reading>,
     pub dump: Option<DumpProof>,
+    /// The node saves nothing unless it has these mounts.
+    pub expected_mounts: Vec<SourceMount>,
     pub destination: RepositoryOrder,
     /// All data of one stack in the order has the same budget. `None` for a stack without a limit.
     pub budget: Option<Arc<ShareBudget>>,

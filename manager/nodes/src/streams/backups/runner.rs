@@ -37,8 +37,7 @@ impl BackupRunner for NodeStreams {
             let frozen = Vec::from_iter(order.data.iter().filter(|data| data.dump.is_none()));
             let mut snapshots = match &order.freeze {
                 Some(freeze) => {
-                    let mounts = Vec::from_iter(frozen.iter().map(|data| &data.proof));
-                    save_from_node(self, order, ProvenRequest::back_up(freeze, &mounts), &frozen)
+                    save_from_node(self, order, ProvenRequest::back_up(freeze, &frozen), &frozen)
                         .await?
                 }
                 None => Vec::new(),
@@ -52,7 +51,7 @@ impl BackupRunner for NodeStreams {
                 let Some(dump) = &data.dump else { continue };
                 confirm_volumes(self, dump.entry()).await?;
 
-                let request = ProvenRequest::dump(dump, &data.proof);
+                let request = ProvenRequest::dump(dump, data);
                 let snapshot = save_from_node(self, order, request, &[data]).await?.remove(0);
                 snapshots.insert(index, snapshot);
             }

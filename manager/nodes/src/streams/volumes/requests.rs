@@ -4,7 +4,7 @@
 //! Invariant: a stream opens only for a [`ProvenRequest`], and only this file creates one.
 
 use crate::streams::{
-    backups::RestoreOrder,
+    backups::{DataOrder, RestoreOrder},
     volumes::orders::{CopyOrder, UndoOrder},
 };
 use swarm_access::proofs::{DumpProof, FreezeProof, MountProof, Reading, Writing};
@@ -66,10 +66,8 @@ impl ProvenRequest {
         }
     }
 
-    pub(in crate::streams) fn back_up(
-        freeze: &FreezeProof,
-        mounts: &[&MountProof<Reading>],
-    ) -> Self {
+    pub(in crate::streams) fn back_up(freeze: &FreezeProof, data: &[&DataOrder]) -> Self {
+        let mounts = Vec::from_iter(data.iter().map(|data| &data.proof));
         assert!(
             mounts.iter().all(|mount| mount.node() == freeze.node()),
             "the data of one freeze is on one node"
@@ -84,11 +82,16 @@ impl ProvenRequest {
                 .collect(),
             pause: freeze.scope().clone(),
             offers_preload: true,
+            expected_mounts: data
+                .iter()
+                .map(|data| (data.name.clone(), data.expected_mounts.clone()))
+                .collect(),
         };
         Self { node: freeze.node(), request }
     }
 
-    pub(in crate::streams) fn dump(dump: &DumpProof, mount: &MountProof<Reading>) -> Self {
+    pub(in crate::streams) fn dump(dump: &DumpProof, data: &DataOrder) -> Self {
+        let mount = &data.proof;
         let entry = dump.entry();
         let request = DumpRequest {
             name: mount.name().to_owned(),
@@ -96,6 +99,7 @@ impl ProvenRequest {
             command: dump.command().to_owned(),
             container: entry.container().map(str::to_owned),
             scope: mount.scope().clone(),
+            expected_mounts: data.expected_mounts.clone(),
         };
         Self { node: entry.node(), request: Request::Dump(request) }
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use swarm_data::volumes::{claimed_copies, record_conditions};
+use swarm_types::backups::mounts::SourceMount;
 use swarm_types::claims::{CopyCondition, CopyReport};
 use swarm_types::{Driver, VolumeOptions};
 
@@ -100,4 +101,52 @@ fn storage_that_may_differ_is_saved_on_each_node() {
 
         assert_eq!(Coverage::of(&world.state).covered.len(), 2);
     }
+}
+
+/// Runs a backup of `files` whose node has read these mounts.
+fn save_from(leader: &mut Leader, mounts: &[SourceMount]) {
+    leader.request("files").unwrap();
+    let step = leader.steps().into_iter().find(|step| describe(step) == "save files").unwrap();
+    let mut output = leader.execute(&step).unwrap();
+    output.mounts.insert(output.snapshots[0].id.clone(), mounts.to_vec());
+
+    let changes = backups::record_step(&leader.world.state, &step, &Ok(output), leader.world.now);
+    leader.world.commit(Actor::Planner, changes);
+    leader.work_after(0);
+}
+
+fn accept(leader: &mut Leader) {
+    let changes = backups::accept_shrinkage(&leader.world.state, &|own| own.name() == "files");
+    leader.world.commit(Actor::Operator, changes);
+}
+
+#[test]
+fn a_mount_is_expected_until_the_operator_accepts_a_failure() {
+    let mounts = [SourceMount { point: "/mnt/nas".into(), is_network: true }];
+    let mut leader =
+        Leader::new(World::with_nodes(1).service_with("web", 1, mount("files")), "last=9");
+    save_from(&mut leader, &mounts);
+
+    accept(&mut leader);
+    leader.failing = "save files";
+    leader.work_after(DAY);
+    assert_eq!(leader.source("files").expected_mounts(), mounts);
+
+    accept(&mut leader);
+    assert!(leader.source("files").expected_mounts().is_empty());
+}
+
+#[test]
+fn another_reader_needs_the_share_but_not_the_disk() {
+    let share = SourceMount { point: "/mnt/nas".into(), is_network: true };
+    let disk = SourceMount { point: "/mnt".into(), is_network: false };
+    let mut leader = Leader::new(World::with_nodes(2).global_with("web", included_nfs()), "last=9");
+    save_from(&mut leader, &[disk, share.clone()]);
+
+    let reader = leader.source("files").location().unwrap().hostname.clone();
+    leader.world.down(&reader);
+    leader.world.settle();
+    leader.steps();
+
+    assert_eq!(leader.source("files").expected_mounts(), [share]);
 }
