@@ -82,6 +82,11 @@ impl Volumes {
             {
                 tracing::warn!(%error, "could not remove the unused caches of backups");
             }
+
+            let node = Arc::clone(&self.node);
+            if let Err(error) = run_blocking(move || node.unmount_abandoned_shares()).await {
+                tracing::warn!(%error, "could not unmount the shares of interrupted backups");
+            }
         }
     }
 

@@ -37,7 +37,7 @@ use crate::{
     error::{Result, refused},
     tree::{Fingerprint, TreeBuilder},
 };
-use backups::{BackupGroup, CacheDirectory};
+use backups::{BackupGroup, CacheDirectory, IdleShares};
 use directories::open_data;
 use engine::{check_users, find_outgoing_ids, find_plain, remove_unused, require_volume};
 use staging::{IMPORT_ATTEMPT, Staging, TREE_NAME};
@@ -59,6 +59,7 @@ const STAGING_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 pub struct NodeVolumes {
     engine: Box<dyn Engine>,
     caches: CacheDirectory,
+    idle_shares: IdleShares,
     locked: Mutex<HashSet<String>>,
     unlocked: Condvar,
 }
@@ -68,6 +69,7 @@ impl NodeVolumes {
         Self {
             engine: Box::new(engine),
             caches: CacheDirectory::new(state_dir),
+            idle_shares: IdleShares::new(state_dir),
             locked: Mutex::default(),
             unlocked: Condvar::new(),
         }
@@ -130,6 +132,11 @@ impl NodeVolumes {
         self.caches.remove_unused(now)
     }
 
+    /// Unmounts the network shares that a crashed backup has left.
+    pub fn unmount_abandoned_shares(&self) -> Result {
+        self.idle_shares.unmount_abandoned()
+    }
+
     fn run(&self, channel: &mut Duplex<'_>, request: &Request, now: SystemTime) -> Result {
         let engine = &*self.engine;
         scope::check_request(engine, request)?;
@@ -150,7 +157,7 @@ impl NodeVolumes {
             Request::BackUp { names, freeze_limit, pause, expected_mounts, .. } => {
                 let group =
                     BackupGroup { names, freeze_limit: *freeze_limit, pause, expected_mounts };
-                backups::back_up(engine, channel, &group, &self.caches)
+                backups::back_up(engine, channel, &group, &self.caches, &self.idle_shares)
             }
             Request::Dump(request) => backups::save_dump(engine, channel, request),
             Request::Restore(request) => backups::restore(engine, request, &mut |staging| {

@@ -19,6 +19,7 @@ mod freeze_journal;
 mod freezer;
 mod frozen;
 mod host_mounts;
+mod idle_shares;
 mod present_files;
 mod relay;
 mod restore;
@@ -38,5 +39,6 @@ pub use frozen::{
     ChunkId, ChunkStore, FileContents, FrozenContents, FrozenEntries, FrozenEntry, FrozenFiles,
     Preload,
 };
+pub(super) use idle_shares::IdleShares;
 pub(super) use restore::{abort, restore};
 pub(super) use save::{BackupGroup, back_up};

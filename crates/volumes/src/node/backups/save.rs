@@ -8,6 +8,7 @@ use super::{
     freezer::FreezerProcess,
     frozen::SourceTree,
     host_mounts::check_mounts,
+    idle_shares::IdleShares,
     relay::{run_transfer, wait_for_snapshot},
     source::DataPath,
 };
@@ -35,11 +36,20 @@ pub(crate) fn back_up(
     stream: &mut Duplex<'_>,
     &BackupGroup { names, freeze_limit, pause, expected_mounts }: &BackupGroup<'_>,
     caches: &CacheDirectory,
+    idle_shares: &IdleShares,
 ) -> Result {
+    let mut shares = Vec::new();
+    for name in names {
+        shares.extend(idle_shares.mount(engine, name)?);
+    }
+
     let locate_all = || -> Result<Vec<DataPath>> {
         let mut locations = Vec::new();
         for name in names {
-            let mut location = DataPath::require(engine, name)?;
+            let mut location = match shares.iter().find(|share| share.name == *name) {
+                Some(share) => share.locate(engine)?,
+                None => DataPath::require(engine, name)?,
+            };
             let expected = expected_mounts.get(name).map(Vec::as_slice).unwrap_or_default();
             check_mounts(engine, &mut location, expected)?;
             locations.push(location);
@@ -64,8 +74,10 @@ pub(crate) fn back_up(
     let mut freezer = FreezerProcess::start(engine)?;
     let copies = freezer.copy_all(&order, stream)?;
 
-    // The engine responds after a removal that has begun.
-    if locate_all()? != order.locations {
+    // The engine responds after a removal that has begun. It also unmounts the share of a job that
+    // has ended, which the next attempt mounts itself.
+    let present = locate_all().map_err(|error| VolumeError::Interrupted(error.to_string()))?;
+    if present != order.locations {
         return Err(VolumeError::Interrupted(
             "a volume or a mount was replaced during the copy".to_owned(),
         ));

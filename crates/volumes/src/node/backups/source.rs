@@ -139,7 +139,9 @@ fn find_plugin_files(engine: &dyn Engine, volume: &EngineVolume) -> Result<PathB
 
 fn refuse_unmounted(volume: &EngineVolume) -> VolumeError {
     refused(format!(
-        "volume {} is mounted only while a container uses it, and none runs on its node",
+        "volume {} is mounted only while a container uses it, and none runs on its node; \
+         keep a service running there that mounts it, or save it with another tool and list its \
+         target in {EXCLUDE_LABEL}",
         volume.name
     ))
 }

@@ -26,7 +26,7 @@ pub(super) fn choose_readers(state: &State, mut all: Vec<CoveredData>) -> Vec<Co
     chosen
 }
 
-/// The least rank wins. The engine mounts network storage only while a container uses it.
+/// The least rank wins. A plugin mounts its volume only while a container uses it.
 fn rank_reader(state: &State, data: &CoveredData) -> Option<[bool; 4]> {
     if !matches!(data.site, DataSite::Shared(_)) {
         return None;
