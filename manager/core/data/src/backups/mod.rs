@@ -76,7 +76,7 @@ pub use schedule::{next_backup_at, next_run_at, overdue_since};
 pub use share::{
     SpareShare, begin_steps, find_spare_shares, list_shares, list_unmeasured_sources, share_of,
 };
-pub use sources::follow_data;
+pub use sources::{follow_data, has_snapshot};
 pub use steps::{
     BackupStep, QUEUE_NOTICE, StepAction, VERIFICATION_PARTS, find_long_waits, next_steps,
 };

@@ -214,6 +214,17 @@ const MATCH_RULES: [fn(&BackupSource, &DataLocation, &CoveredData) -> bool; 4] =
     |_, old, new| old.is_external && matches!(new.site, DataSite::Shared(_)),
 ];
 
+/// Whether a source of this data has a snapshot. The source may still name a former node, because
+/// it follows only in a pass of a leader that may write to the target.
+#[must_use]
+pub fn has_snapshot(state: &State, data: &CoveredData) -> bool {
+    state.backups().sources_of(&data.location.name).any(|(source, old)| {
+        let is_own = data.stacks.contains(&old.stack)
+            && MATCH_RULES.iter().any(|rule| rule(source, old, data));
+        is_own && !source.snapshots.is_empty()
+    })
+}
+
 /// Belongs in the batch that completes a move or a restore. The source of the data that it replaces
 /// on `to` retires.
 #[must_use]

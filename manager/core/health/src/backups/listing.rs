@@ -8,7 +8,9 @@ use super::{
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_data::{
-    backups::{Coverage, UncoveredImage, list_uncovered_images, next_run_at, target_owner},
+    backups::{
+        Coverage, UncoveredImage, has_snapshot, list_uncovered_images, next_run_at, target_owner,
+    },
     volumes::has_backup_name,
 };
 use swarm_state::{
@@ -237,7 +239,8 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
     } else {
         Vec::from_iter(omitted.map(|data| &data.location))
     };
-    let keys = coverage.covered.iter().map(|data| &data.location).chain(uncovered).map(key_of);
+    let unsaved = coverage.covered.iter().filter(|data| !has_snapshot(state, data));
+    let keys = unsaved.map(|data| &data.location).chain(uncovered).map(key_of);
     let names = BTreeSet::from_iter(keys.filter(|key| !saved.contains(key)).map(|(name, _)| name));
     if names.is_empty() {
         return None;
@@ -249,7 +252,9 @@ pub fn check_missing_backups(state: &State) -> Option<Finding> {
     } else {
         String::new()
     };
-    let advice = if takes_backups(state) {
+    // A restored swarm that waits for its former managers must not enable the backups again.
+    let is_enabled = state.backups().settings().is_some_and(|own| own.enabled_at.is_some());
+    let advice = if is_enabled {
         "`swarm backup ls` shows why"
     } else {
         "Run `swarm backup enable URL --key-file FILE`"

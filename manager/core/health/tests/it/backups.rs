@@ -2,7 +2,7 @@
 
 use crate::world::{DAY, HOUR, START, World, container_of};
 use std::time::Duration;
-use swarm_health::{SlowBackup, describe_backup_run, list_backups};
+use swarm_health::{SlowBackup, check_missing_backups, describe_backup_run, list_backups};
 use swarm_state::{
     BackupAttempt, BackupFailure, BackupRun, BackupRunKind, BackupSettings, BackupSnapshot,
     BackupSource, BackupSubject, DataLocation, DeletionEffect, Object, Requester,
@@ -302,5 +302,36 @@ fn a_bucket_with_unreadable_settings_is_only_a_note() {
 
         assert_eq!(world.report(HOUR), "");
         assert_eq!(finding.map(|finding| finding.is_note()), is_note);
+    }
+}
+
+#[test]
+fn shared_storage_keeps_its_backups_on_a_new_node() {
+    for has_snapshot in [true, false] {
+        let mut world = world_with_source(|source| {
+            if let BackupSubject::Data(location) = &mut source.subject {
+                location.is_external = true;
+            }
+            source.snapshots.truncate(usize::from(has_snapshot));
+        });
+        let service = world.add_service("web", |spec| {
+            let options = [("type".to_owned(), "nfs".to_owned())].into();
+            let driver_config = Some(Driver { name: "local".into(), options });
+            container_of(spec).mounts.push(Mount {
+                source: "db".into(),
+                target: "/data".into(),
+                volume_options: Some(swarm_types::VolumeOptions {
+                    driver_config,
+                    ..Default::default()
+                }),
+                ..Mount::default()
+            });
+            spec.labels.insert("swarm.backup.include".into(), "/data".into());
+        });
+        let new_node = world.node("n2").id();
+
+        world.add_task(&service, TaskState::Running, |task| task.node_id = Some(new_node));
+
+        assert_eq!(check_missing_backups(&world.state).is_none(), has_snapshot);
     }
 }
