@@ -37,7 +37,10 @@ pub(crate) async fn warn_of_awaited_managers(cli: &Cli) -> CliResult<bool> {
 ///
 /// SIGINT keeps its default action, and the restores continue.
 pub(crate) async fn wait_for_data(cli: &Cli) -> CliResult {
-    let missing = wait_for_restores(cli).await?;
+    let mut missing = wait_for_restores(cli).await?;
+    for unused in missing.extract_if(.., |data| data.state == MissingDataState::Unused) {
+        print_line(&format!("Note: {}", unused.message))?;
+    }
     if missing.is_empty() {
         return print_line("No task waits for data.");
     }

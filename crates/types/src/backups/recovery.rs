@@ -32,7 +32,9 @@ text_enum! {
         AwaitsFormerNode = "awaits former node",
         /// The leader restores it once a node fits its services.
         AwaitsNewNode = "awaits new node",
-        /// No task needs it, or a label has excluded it from the backups.
+        /// No task uses it, so the restore has left it out.
+        Unused = "unused",
+        /// A label has excluded it from the backups.
         Dispensable = "dispensable",
         /// A task waits for a decision of the operator, for example after a failed restore.
         Blocked = "blocked",

@@ -7,7 +7,7 @@
 
 use super::{MissingCopy, RecoveryObstacle, RecoveryStep};
 use crate::volume_moves::restore_group::{RestoreGroup, UsingSlot};
-use swarm_data::volumes::records::VolumeRecords;
+use swarm_data::volumes::{missing_data::format_restore_command, records::VolumeRecords};
 use swarm_specs::predicates::{is_node_gone, is_ready};
 use swarm_state::State;
 use swarm_types::{
@@ -46,16 +46,27 @@ pub fn list_missing_data(
                 _ => RecoveryObstacle::Queued,
             };
 
-            listed.push(MissingData {
-                name: name.clone(),
-                state: classify_obstacle(&missing, &records, &obstacle),
-                message: format!("volume {name} {obstacle}"),
-            });
+            let verdict = classify_obstacle(&missing, &records, &obstacle);
+            let message = match verdict {
+                MissingDataState::Unused => describe_unused(&missing),
+                _ => format!("volume {name} {obstacle}"),
+            };
+            listed.push(MissingData { name: name.clone(), state: verdict, message });
         }
     }
 
     listed.sort_by(|first, second| first.name.cmp(&second.name));
     listed
+}
+
+fn describe_unused(&MissingCopy { group, name, copy, .. }: &MissingCopy<'_>) -> String {
+    let fact =
+        format!("volume {name} of node {} is left out, because no task uses it", copy.hostname);
+
+    match format_restore_command(group.state, name, group.home) {
+        Some(command) => format!("{fact}: `{command}` brings its last backup back"),
+        None => fact,
+    }
 }
 
 fn classify_obstacle(
@@ -89,10 +100,12 @@ fn classify_obstacle(
             let is_excluded =
                 missing.recovery.is_manual && missing.is_dispensable(records, &users, true);
 
-            if has_task && !is_excluded {
-                MissingDataState::Blocked
-            } else {
+            if !has_task {
+                MissingDataState::Unused
+            } else if is_excluded {
                 MissingDataState::Dispensable
+            } else {
+                MissingDataState::Blocked
             }
         }
         RecoveryObstacle::NodeMayReturn { .. }

@@ -95,3 +95,21 @@ fn a_node_with_a_known_copy_gets_the_restore_if_no_other_one_fits() {
 
     assert_eq!(list_states(&mut world), "data restoring");
 }
+
+#[test]
+fn the_volume_of_a_removed_service_is_unused_and_lacks_nothing() {
+    let world = saved(World::with_nodes(1).service_with("old", 1, sticky("saved")));
+    let mut world = world.service_with("new", 1, sticky("unsaved")).settled();
+    world.remove("old");
+    world.remove("new");
+    world.settle();
+    reconcile_sources(&mut world);
+
+    let mut world = restored_with(world, FormerHosts::Gone);
+    world.add_node("n2");
+
+    assert_eq!(list_states(&mut world), "saved unused, unsaved unused");
+    let missing = list_missing_data(&world.state, world.now, &mut world.ids);
+    assert!(missing[0].message.contains("`swarm volume restore saved`"), "{missing:?}");
+    assert!(missing[1].message.ends_with("because no task uses it"), "{missing:?}");
+}
