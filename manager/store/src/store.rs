@@ -340,23 +340,17 @@ impl Store {
 
         // The members are listed again, because another leader may have added one during the
         // queries.
-        let mut peers = self.peers();
-        if requirement.ignores_lost_managers() {
-            peers.retain(|peer| {
-                let has_responded = versions.get(&peer.raft_id).is_some_and(Option::is_some);
-                let node = state.node(peer.node_id);
-                has_responded || node.is_none_or(|node| node.api.status.state != NodeState::Down)
-            });
-        }
+        let peers = self.peers();
 
         let member = |peer: Peer| {
-            let hostname = state
-                .node(peer.node_id)
+            let node = state.node(peer.node_id);
+            let hostname = node
                 .map(|node| node.api.description.hostname.clone())
                 .filter(|name| !name.is_empty());
             MemberVersion {
                 node: hostname.unwrap_or_else(|| peer.node_id.to_string()),
                 version: versions.remove(&peer.raft_id).flatten(),
+                is_node_down: node.is_some_and(|node| node.api.status.state == NodeState::Down),
             }
         };
         let members: Vec<_> = peers.into_iter().map(member).collect();

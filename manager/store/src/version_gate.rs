@@ -25,6 +25,7 @@ pub(crate) struct MemberVersion {
     pub(crate) node: String,
     /// `None` if the member did not respond.
     pub(crate) version: Option<String>,
+    pub(crate) is_node_down: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,12 +49,17 @@ pub struct ManagerTooOld {
 }
 
 /// A member that does not respond counts as too old, because the operator may have downgraded it
-/// since its last response.
+/// since its last response. A requirement may ignore it if its node is down too.
 pub(crate) fn check_members(
     requirement: &Requirement,
     members: &[MemberVersion],
 ) -> Result<(), FeatureUnavailable> {
     let describe = |member: &MemberVersion| {
+        let is_lost = member.version.is_none() && member.is_node_down;
+        if is_lost && requirement.ignores_lost_managers() {
+            return None;
+        }
+
         let reason = obstacle(requirement.release, member.version.as_deref())?;
         Some(format!("{} {reason}", member.node))
     };
@@ -129,6 +135,7 @@ mod tests {
             let member = |(n, version): (usize, &Option<&str>)| MemberVersion {
                 node: format!("m{n}"),
                 version: version.map(str::to_owned),
+                is_node_down: false,
             };
             let members: Vec<_> = versions.iter().enumerate().map(member).collect();
             let obstacles =

@@ -5,9 +5,9 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use swarm_planner::Planner;
-use swarm_state::Object;
-use swarm_store::Peer;
-use swarm_types::{Release, Role, Timestamp};
+use swarm_state::{Batch, Change, Cluster, Home, Object, State};
+use swarm_store::{Peer, ProposeError, Update};
+use swarm_types::{Actor, NodeState, Release, Role, Timestamp};
 
 const LABEL: &str = "swarm.min-release";
 
@@ -139,4 +139,65 @@ async fn a_newer_label_is_rejected_until_all_managers_know_it() {
         StatusCode::CREATED
     );
     assert_eq!(successor.store.state().applied(), world.store.state().applied() + 1);
+}
+
+/// Returns a leader of this release beside the manager m2, which reports `version`.
+async fn with_second_manager(state: NodeState, version: Option<&'static str>) -> World {
+    let world = World::new();
+    let mut second = node(2, "m2", Role::Manager);
+    second.api.status.state = state;
+    world.put(Object::Node(Arc::new(second))).await;
+
+    world.log.set_peers(vec![peer(1, true, true), peer(2, false, version.is_some())]);
+    let own = (1, env!("CARGO_PKG_VERSION"));
+    world.log.set_versions([own].into_iter().chain(version.map(|version| (2, version))));
+    world
+}
+
+#[tokio::test]
+async fn a_home_needs_every_manager_except_a_silent_one_that_is_down() {
+    for (state, version, obstacle) in [
+        (NodeState::Down, None, None),
+        (NodeState::Down, Some("0.3.0"), Some("m2 runs 0.3")),
+        (NodeState::Ready, None, Some("m2 does not respond")),
+        (NodeState::Unknown, None, Some("m2 does not respond")),
+    ] {
+        let world = with_second_manager(state, version).await;
+        let home = Home {
+            stack: "shop".into(),
+            services: ["shop_db".to_owned()].into(),
+            tie: "node.hostname==m2".into(),
+            nodes: ["m1".to_owned()].into(),
+        };
+        let store_home = |state: &State| -> Result<Update<()>, ProposeError> {
+            let stored = Cluster::clone(state.cluster().unwrap());
+            let cluster = Cluster { homes: vec![home.clone()], ..stored };
+            let changes = vec![Change::update(Object::Cluster(Arc::new(cluster)))];
+            Ok(Update::Commit(Batch { by: Actor::Operator, guards: vec![], changes }, ()))
+        };
+
+        // The higher minimum changes the cluster, so the first attempt conflicts.
+        let outcome = world.store.update(store_home).await;
+
+        let stored = world.store.state();
+        if let Some(obstacle) = obstacle {
+            assert!(outcome.unwrap_err().to_string().contains(obstacle), "{obstacle}");
+            assert!(stored.min_release() < Release::V0_4);
+        } else {
+            outcome.unwrap();
+            assert_eq!(stored.min_release(), Release::V0_4);
+            assert_eq!(stored.cluster().unwrap().homes.len(), 1);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_label_also_needs_the_manager_that_is_down() {
+    let world = with_second_manager(NodeState::Down, None).await;
+
+    let (status, body) =
+        world.post("/services/create", &labeled("web", json!({LABEL: "0.4"}))).await;
+
+    assert_eq!(status, StatusCode::BAD_REQUEST, "{body}");
+    assert!(message(&body).contains("but m2 does not respond"), "{body}");
 }
