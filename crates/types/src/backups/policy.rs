@@ -6,7 +6,7 @@ use std::{fmt, path::Path, str::FromStr, time::Duration};
 
 /// Lists the targets of the mounts that get no backup.
 pub const EXCLUDE_LABEL: &str = "swarm.backup.exclude";
-/// Lists the targets of the binds that get a backup.
+/// Lists the targets of the binds, the shared data and the external storage that get a backup.
 pub const INCLUDE_LABEL: &str = "swarm.backup.include";
 /// A cron expression, in the time zone of the cluster's schedule.
 pub const SCHEDULE_LABEL: &str = "swarm.backup.schedule";
@@ -38,6 +38,18 @@ pub const RETENTION_GRANT: &str = "BackupRetention";
 pub const KEPT_SNAPSHOTS_MAX: usize = 400;
 pub(crate) const EXPECTED_RETENTION: &str = "counts of last, hourly, daily, weekly, monthly or \
     yearly with a sum from 1 to 400, such as daily=7,weekly=4";
+
+/// Returns the expression in [`SCHEDULE_LABEL`].
+#[must_use]
+pub fn schedule_label(labels: &Labels) -> Option<&String> {
+    labels.get(SCHEDULE_LABEL)
+}
+
+/// Returns the value of [`KEEP_LABEL`].
+#[must_use]
+pub fn keep_label(labels: &Labels) -> Option<Retention> {
+    labels.get(KEEP_LABEL)?.parse().ok()
+}
 
 /// Returns the target of the mount and the command in [`DUMP_LABEL`].
 #[must_use]

@@ -4,6 +4,10 @@
 //! Invariant: no other code decides from a mount whether a task may move, run twice or lose its
 //! files.
 
+mod backup_choice;
+
+pub use backup_choice::{BackupChoice, include_target, list_labelled_targets};
+
 use crate::{
     Labels, Mount, MountType, ServiceSpec, TaskSpec, Timestamp,
     members::MemberSettings,

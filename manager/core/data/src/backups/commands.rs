@@ -21,11 +21,9 @@ use swarm_types::{
     anonymous_volumes::{AnonymousOwner, anonymous_label},
     backups::{
         BackupTarget,
-        policy::{
-            DEFAULT_TIMEZONE, DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, dump_label,
-        },
+        policy::{DEFAULT_TIMEZONE, INCLUDE_LABEL, SCHEDULE_LABEL, schedule_label},
     },
-    claims::declared_targets,
+    claims::list_labelled_targets,
 };
 
 /// The limit is per source, so that the requests of one stack block no other.
@@ -370,13 +368,14 @@ pub fn check_backup_spec(
     existing: Option<&Service>,
 ) -> Result<(), BackupError> {
     let labels = &spec.labels;
-    let new_value = |label: &str| {
-        labels
-            .get(label)
-            .filter(|value| existing.is_none_or(|old| !old.has_stored_label(label, value)))
+    let is_new = |label: &str| {
+        let Some(value) = labels.get(label) else { return false };
+        existing.is_none_or(|old| !old.has_stored_label(label, value))
     };
 
-    if let Some(schedule) = new_value(SCHEDULE_LABEL) {
+    if let Some(schedule) = schedule_label(labels)
+        && is_new(SCHEDULE_LABEL)
+    {
         // Each run saves the state, so a label must not start one per second.
         if schedule.split_whitespace().count() > 5 {
             return Err(BackupError::Schedule(schedule.clone()));
@@ -384,11 +383,7 @@ pub fn check_backup_spec(
         check_schedule(schedule, DEFAULT_TIMEZONE)?;
     }
 
-    let listed = [EXCLUDE_LABEL, INCLUDE_LABEL]
-        .into_iter()
-        .flat_map(|label| declared_targets(labels, label).map(move |target| (label, target)));
-    let dumped = dump_label(labels).map(|(target, _)| (DUMP_LABEL, target));
-    for (label, target) in listed.chain(dumped) {
+    for (label, target) in list_labelled_targets(labels) {
         // The target may be a `VOLUME` of the image, which only the node knows.
         if label != INCLUDE_LABEL && anonymous_label(labels) == Some(AnonymousOwner::Slot) {
             continue;
@@ -396,7 +391,7 @@ pub fn check_backup_spec(
 
         let mut mounts =
             spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-        if new_value(label).is_some() && !mounts.any(|mount| Path::new(&mount.target) == target) {
+        if is_new(label) && !mounts.any(|mount| Path::new(&mount.target) == target) {
             return Err(BackupError::UnknownMount { label, target: target.display().to_string() });
         }
     }

@@ -28,7 +28,7 @@ use swarm_state::{BackupSource, CopyState, DataLocation, Service, State, Task};
 use swarm_types::{
     Labels, Mount, NodeId, ServiceId, SpecId, TaskId, TaskState,
     access::stack_of,
-    backups::policy::{KEEP_LABEL, Retention, dump_label},
+    backups::policy::{Retention, dump_label, keep_label},
     claims::{CopyCondition, DataClaim, Storage, is_bind_path},
 };
 
@@ -172,10 +172,7 @@ impl Coverage {
                 uses.iter().filter(|used| claims.heeds(&used.claim(state))).cloned(),
             );
             let stack = owning_stack(state, name, &deciding);
-            let retentions = label_values(uses, &stack, KEEP_LABEL)
-                .into_iter()
-                .map(|value| value?.parse().ok())
-                .collect();
+            let retentions = list_retentions(uses, &stack);
 
             // A dump replaces the files in the backup of every stack that writes them.
             let dump = uses
@@ -591,11 +588,7 @@ fn common_site(uses: &[DataUse<'_>]) -> DataSite {
 
 /// A label speaks for its stack, so a stack without one adds `None`. A reader outside the stack
 /// `owner` must not spend its share.
-fn label_values<'a>(
-    uses: &[DataUse<'a>],
-    owner: &str,
-    label: &str,
-) -> BTreeSet<Option<&'a String>> {
+fn list_retentions(uses: &[DataUse<'_>], owner: &str) -> Vec<Option<Retention>> {
     let users = Vec::from_iter(
         uses.iter()
             .filter(|data| !data.is_reader || data.user.stack() == owner)
@@ -603,12 +596,21 @@ fn label_values<'a>(
     );
 
     let labelled = BTreeSet::from_iter(
-        users.iter().filter(|user| user.labels().contains_key(label)).map(|user| user.stack()),
+        users.iter().filter(|user| keep_label(user.labels()).is_some()).map(|user| user.stack()),
     );
-    let deciding = users
-        .iter()
-        .filter(|user| user.labels().contains_key(label) || !labelled.contains(user.stack()));
-    deciding.map(|user| user.labels().get(label)).collect()
+
+    let mut retentions = Vec::new();
+    for user in &users {
+        let own = keep_label(user.labels());
+        let is_deciding = own.is_some() || !labelled.contains(user.stack());
+        if is_deciding && !retentions.contains(&own) {
+            retentions.push(own);
+        }
+    }
+
+    // Two copies share a backup only if their lists are equal.
+    retentions.sort_by_cached_key(|own| own.map(String::from));
+    retentions
 }
 
 fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> DataLocation {

@@ -15,7 +15,9 @@ use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
     Driver, ImageSharing, Labels, Mount, MountType,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{DISPOSABLE_LABEL, SHARED_LABEL, Storage, declares_target, is_host_path},
+    claims::{
+        BackupChoice, DISPOSABLE_LABEL, SHARED_LABEL, Storage, declares_target, is_host_path,
+    },
     validate::ImageReference,
 };
 
@@ -138,17 +140,19 @@ impl MountNeed<'_> {
         use BackupDemand::{Backup, Gap};
 
         let mount = self.mount;
-        let has = |label| declares_target(self.labels, label, &mount.target);
+        let choice = BackupChoice::of(self.labels, &mount.target);
+        let is_included = choice == Some(BackupChoice::Included);
+        let is_shared = declares_target(self.labels, SHARED_LABEL, &mount.target);
         let is_external = self.find_site() != DataSite::Disk;
 
         Some(match Storage::of(mount) {
             // Memory, or a scratch volume with the id of its task.
             None if matches!(mount.kind, MountType::Tmpfs | MountType::Volume) => return None,
 
-            _ if has(EXCLUDE_LABEL) => Gap(CoverageGap::Excluded),
-            _ if has(DISPOSABLE_LABEL) && !has(INCLUDE_LABEL) => Gap(CoverageGap::Disposable),
+            _ if choice == Some(BackupChoice::Excluded) => Gap(CoverageGap::Excluded),
+            _ if choice == Some(BackupChoice::Disposable) => Gap(CoverageGap::Disposable),
 
-            _ if is_external && mount.read_only && !has(INCLUDE_LABEL) => {
+            _ if is_external && mount.read_only && !is_included => {
                 Gap(CoverageGap::ReadOnlyExternal)
             }
 
@@ -162,12 +166,12 @@ impl MountNeed<'_> {
 
             // A bind, network storage and shared data may be of any size, so they need the label.
             // `--compose` writes it for the binds of the project.
-            _ if has(INCLUDE_LABEL) => Backup,
+            _ if is_included => Backup,
             Some(Storage::Bind) if is_host_path(&mount.source) => Gap(CoverageGap::Host),
             Some(Storage::Network | Storage::Plugin) => Gap(CoverageGap::External),
             _ if is_external => Gap(CoverageGap::External),
             Some(Storage::Bind) => Gap(CoverageGap::Bind),
-            Some(Storage::Volume) if has(SHARED_LABEL) => Gap(CoverageGap::Shared),
+            Some(Storage::Volume) if is_shared => Gap(CoverageGap::Shared),
             Some(Storage::Volume) => Backup,
         })
     }
@@ -194,7 +198,7 @@ impl MountNeed<'_> {
         let mut templates = self.mount.source.split("{{").skip(1);
         let mut drivers = self.mount.volume_options.iter().flat_map(|own| &own.driver_config);
 
-        if declares_target(self.labels, INCLUDE_LABEL, &self.mount.target) {
+        if BackupChoice::of(self.labels, &self.mount.target) == Some(BackupChoice::Included) {
             None
         } else if templates.any(|template| template.contains(".Node.")) {
             Some(CoverageGap::NodeName)
@@ -209,7 +213,7 @@ impl MountNeed<'_> {
 /// `labels` are those of the service.
 #[must_use]
 pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
-    declares_target(labels, EXCLUDE_LABEL, &mount.target)
+    BackupChoice::of(labels, &mount.target) == Some(BackupChoice::Excluded)
 }
 
 /// The image of a service that the backups lack.

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, time::Duration};
 use swarm_state::{State, StoredSpec};
 use swarm_types::{
     Labels,
-    backups::policy::{DEFAULT_FREEZE_LIMIT, SCHEDULE_LABEL, freeze_label},
+    backups::policy::{DEFAULT_FREEZE_LIMIT, freeze_label, schedule_label},
 };
 
 /// The client whose rights the labels of a spec have.
@@ -134,7 +134,7 @@ impl BackupClaim<'_> {
     /// A deployer's schedule counts only while the backup pauses no other stack.
     fn schedule(&self, paused_stacks: &BTreeSet<String>) -> Option<&String> {
         if self.author == SpecAuthor::Admin || paused_stacks.len() == 1 {
-            self.labels.get(SCHEDULE_LABEL)
+            schedule_label(self.labels)
         } else {
             None
         }

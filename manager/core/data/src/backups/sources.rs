@@ -254,7 +254,7 @@ pub fn follow_data(state: &State, name: &str, from: NodeId, to: NodeId) -> Vec<C
     let replaced = on(to)
         .filter(|(other, _)| !other.is_retired)
         .map(|(other, _)| BackupSource { is_retired: true, ..(**other).clone() });
-    // The files are where the move or the restore has put them, whatever the former node had mounted.
+    // The files are where the move or the restore has put them, on whichever mount.
     let followed =
         BackupSource { subject, is_retired: false, saved_mounts: None, ..(**source).clone() };
     let changed = replaced.chain([followed]);
