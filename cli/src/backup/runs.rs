@@ -79,14 +79,14 @@ pub(super) async fn report_run(
 
     if run.is_verification {
         print_line("The backups are intact.")
+    } else if !selection.names.is_empty() {
+        // The run says nothing about the other data.
+        print_line("The named data is saved.")
     } else if incomplete.is_empty() {
         print_line("The backup is complete.")
-    } else if selection.names.is_empty() {
+    } else {
         let services = Vec::from_iter(incomplete).join(", ");
         Err(CliError::new(format!("the backup is incomplete for {services}; all else is saved")))
-    } else {
-        // The client has asked for some data, and not for whole services.
-        print_line("The named data is saved.")
     }
 }
 

@@ -184,3 +184,26 @@ fn neither_a_subcommand_nor_a_url_is_taken_for_a_file() {
         );
     }
 }
+
+#[test]
+fn only_a_run_of_all_data_is_complete() {
+    let daemon = FakeDaemon::new(|request| {
+        let id = "a".repeat(25);
+        let body = match request.route.as_str() {
+            "GET /swarm/backups" => json!({"Sources": []}),
+            "POST /swarm/backups/run" => json!({"ID": id}),
+            _ => {
+                json!([{"ID": id, "IsVerification": false, "StartedAt": TIME, "EndedAt": TIME, "Steps": [], "Warnings": []}])
+            }
+        };
+        Some((200, body.to_string()))
+    });
+
+    for (command, verdict) in
+        [("backup run", "The backup is complete."), ("backup run db", "The named data is saved.")]
+    {
+        let run = CliOutput::from_process(&daemon.command(command).output().unwrap());
+
+        assert_eq!(run.out.trim(), verdict, "{run:?}");
+    }
+}
