@@ -21,7 +21,8 @@ use crate::{
 use data_warnings::{add_data_warnings, check_new_job, describe_second_writer};
 use std::sync::Arc;
 use swarm_access::{
-    Admission, PrincipalName, View, check_sidecar_group, complete_admin_limits, scaled_spec,
+    Admission, PrincipalName, ReplacedService, View, check_sidecar_group, complete_admin_limits,
+    complete_restricted_spec, describe_new_defaults, scaled_spec,
     user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
 };
 use swarm_data::volumes::{
@@ -118,6 +119,7 @@ impl StatefulSteps for CreateService {
             return Err(ApiError::ServiceExists(spec.name));
         }
         let mut spec = resolve_networks(view, spec)?;
+        complete_restricted_spec(view, &mut spec, None);
 
         let restored_author = match &self.step {
             Some(StackStep::Restore(_, author)) => author.clone(),
@@ -244,6 +246,8 @@ pub struct ResolvedUpdate {
     /// Keeps a failing update from restoring a spec that its client may not deploy.
     drops_previous: bool,
     warning: Option<String>,
+    /// Names the defaults of the stack that the service gets with this update.
+    new_defaults: Option<String>,
 }
 
 impl StatefulSteps for UpdateService {
@@ -281,6 +285,7 @@ impl StatefulSteps for UpdateService {
                 only_scales: true,
                 drops_previous: false,
                 warning: None,
+                new_defaults: None,
             });
         }
 
@@ -298,14 +303,25 @@ impl StatefulSteps for UpdateService {
             .clone();
 
         let pin_warning = self.keep_pin(&service, &mut spec);
+        let sent = spec.clone();
         let admission = apply_policy(view, &mut spec, Some(&service.current.spec))?;
         let mut spec = resolve_networks(view, spec)?;
 
-        let limited_author = self.choose_author(view, &service, previous, &spec);
         let restored = previous.map(|previous| previous.payload_versions.clone());
-        let versions = restored.clone().unwrap_or_else(|| {
-            choose_versions(&view.state, Some(&service), &spec, self.step.as_ref())
-        });
+        let replaced = ReplacedService {
+            service: &service,
+            is_rollback: self.is_rollback(),
+            keeps_versions: self.resolve_versions(view, &service, previous, &spec)
+                == service.current.payload_versions,
+        };
+        complete_restricted_spec(view, &mut spec, Some(replaced));
+
+        let limited_author = if admission.is_some() && replaced.stays_with_admin(view, &spec) {
+            None
+        } else {
+            self.choose_author(view, &service, previous, &spec)
+        };
+        let versions = self.resolve_versions(view, &service, previous, &spec);
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
         check_exposure(view, &spec, Some(&service), self.step.as_ref())?;
 
@@ -339,6 +355,7 @@ impl StatefulSteps for UpdateService {
             warning: warnings
                 .reduce(|first, second| format!("{first}\n{second}"))
                 .or_else(|| rollback?.warning),
+            new_defaults: describe_new_defaults(&service.current.spec, &sent, &spec),
             service,
             spec,
         })
@@ -379,6 +396,7 @@ impl StatefulSteps for UpdateService {
             only_scales,
             drops_previous,
             warning,
+            new_defaults,
         } = update;
 
         let warning = warning.or_else(|| match (&self.spec, &self.step) {
@@ -425,6 +443,7 @@ impl StatefulSteps for UpdateService {
         };
         let warning = warning
             .into_iter()
+            .chain(new_defaults)
             .chain(of_pause)
             .reduce(|first, second| format!("{first}\n{second}"));
 
@@ -460,6 +479,19 @@ impl UpdateService {
 
     fn is_rollback(&self) -> bool {
         self.spec.is_none() || matches!(self.step, Some(StackStep::Restore(..)))
+    }
+
+    fn resolve_versions(
+        &self,
+        view: &View,
+        service: &Service,
+        restored: Option<&StoredSpec>,
+        spec: &ServiceSpec,
+    ) -> PayloadVersions {
+        match restored {
+            Some(restored) => restored.payload_versions.clone(),
+            None => choose_versions(&view.state, Some(service), spec, self.step.as_ref()),
+        }
     }
 
     /// An admin's rollback restores a spec together with its author.
@@ -763,24 +795,22 @@ fn finish_update(
     check_canary_update(updated)
 }
 
-/// Admits and completes the spec of a deployer, and returns its rules. The spec of an admin only
-/// gets the default limits.
+/// Adds the limits that an admin has set for the stack. Admits the spec of a deployer, and returns
+/// its rules.
 fn apply_policy<'a>(
     view: &'a View,
     spec: &mut ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> ApiResult<Option<Admission<'a>>> {
-    let Some(admission) = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))?
-    else {
-        // New limits would replace the tasks of a service that the admin only scales.
-        if let Some(policy) =
-            stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
-            && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
-        {
-            complete_admin_limits(policy, &mut spec.task_template);
-        }
-        return Ok(None);
-    };
+    let admission = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))?;
+
+    // New limits would replace the tasks of a service that the client only scales.
+    if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
+        && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
+    {
+        complete_admin_limits(policy, &mut spec.task_template);
+    }
+    let Some(admission) = admission else { return Ok(None) };
 
     // Admission must see the network that an id prefix selects. It reports the missing ones
     // together with all other violations.

@@ -32,7 +32,8 @@
 //! # Where to look
 //!
 //! - `principal.rs` looks up the rights of a client, and `view.rs` hides other stacks.
-//! - `admission/` checks and completes the specs of deployers, and `quota.rs` counts.
+//! - `admission/` checks the specs of deployers, and `quota.rs` counts. `admission/defaults.rs`
+//!   completes a spec of a restricted stack, for admins and deployers alike.
 //! - A stack with a deployer is *restricted*, and the nodes and the routes then isolate it.
 //!   `admission/restriction.rs` finds what that would break.
 //! - `registries.rs` chooses the login for a pull or a look-up.
@@ -64,8 +65,9 @@ mod stack_budget;
 pub mod user_data;
 
 pub use admission::{
-    Admission, ProxyCompiler, check_restriction, check_sidecar_group, check_stack,
-    check_task_access, complete_admin_limits, stack_host_access,
+    Admission, ProxyCompiler, ReplacedService, check_restriction, check_sidecar_group, check_stack,
+    check_task_access, complete_admin_limits, complete_restricted_spec, describe_new_defaults,
+    stack_host_access,
 };
 pub use client_group::ClientGroup;
 pub use credentials::{

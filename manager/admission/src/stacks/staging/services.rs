@@ -13,7 +13,7 @@ use crate::{
     status::ApiResult,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_access::{View, user_data::describe_takeover};
+use swarm_access::{View, describe_new_defaults, user_data::describe_takeover};
 use swarm_deploy::needs_retry;
 use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
 use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
@@ -164,8 +164,11 @@ impl Staging<'_> {
         }
 
         let mut postponed = Vec::new();
+        let mut new_defaults = None;
         if let (Some(stored), Some(planned)) = (&stored, planned) {
-            postponed = find_postponed_settings(self.state(), stored, &planned.current);
+            postponed = find_postponed_settings(self.state(), stored, &spec, &planned.current);
+            new_defaults =
+                describe_new_defaults(&stored.current.spec, &spec, &planned.current.spec);
         }
         for setting in &postponed {
             self.warnings.push(format!(
@@ -192,6 +195,8 @@ impl Staging<'_> {
             }
             _ => {
                 let (id, _) = self.add_plan(plan)?;
+                self.warnings
+                    .extend(new_defaults.map(|text| format!("service {}: {text}", spec.name)));
                 Ok((id, true))
             }
         }
@@ -230,7 +235,12 @@ fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {
 ///
 /// `--compose` derives them, so the stored job may lack them although the file is unchanged. A job
 /// that has failed runs again anyway, and may need them.
-fn find_postponed_settings(state: &State, stored: &Service, new: &StoredSpec) -> Vec<String> {
+fn find_postponed_settings(
+    state: &State,
+    stored: &Service,
+    sent: &ServiceSpec,
+    new: &StoredSpec,
+) -> Vec<String> {
     let old = &stored.current;
     if !runs_on_update(stored) || !old.spec.labels.contains_key(COMPOSE_LABEL) {
         return Vec::new();
@@ -243,6 +253,14 @@ fn find_postponed_settings(state: &State, stored: &Service, new: &StoredSpec) ->
         if !old.spec.labels.contains_key(label) && labels.remove(label).is_some() {
             added.push(format!("the label {label}"));
         }
+    }
+
+    // The constraints of the stack come with any change, so they wait too.
+    if let Some(placement) = &mut task_template.placement {
+        let placements =
+            sent.task_template.placement.iter().chain(&old.spec.task_template.placement);
+        let known = Vec::from_iter(placements.flat_map(|placement| &placement.constraints));
+        placement.constraints.retain(|text| known.contains(&text));
     }
 
     let is_tie = |text: &str| text.starts_with(NODE_CONSTRAINT);

@@ -1,5 +1,5 @@
 //! Adds the limits and the constraints of a stack to a template. A second completion changes
-//! nothing, so it restarts no task.
+//! nothing, so it restarts no task. `defaults.rs` decides which of them a spec gets.
 
 use super::logging::complete_log_driver;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use swarm_types::{
 
 pub(super) const NO_MANAGERS: &str = "node.role!=manager";
 const DEFAULT_NANO_CPUS: u64 = 1_000_000_000;
-const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
+pub(super) const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
 /// Threads count too, and a database or a JVM has hundreds.
 const DEFAULT_PIDS: u64 = 4096;
 
@@ -39,25 +39,37 @@ pub fn complete_admin_limits(policy: &StackPolicy, template: &mut TaskSpec) {
     }
 }
 
+/// Adds all that a new service gets.
 pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskSpec) {
     complete_admin_limits(policy, template);
-    let built_in = DefaultLimits {
-        nano_cpus: None,
-        memory_bytes: Some(DEFAULT_MEMORY_BYTES),
-        pids: Some(DEFAULT_PIDS),
+    insert_built_in_limits(state, template, Some(DEFAULT_MEMORY_BYTES));
+    insert_constraints(policy, template);
+}
+
+/// Bounds the processes, each tmpfs and the logs, and the memory if `memory_bytes` is set.
+pub(super) fn insert_built_in_limits(
+    state: &State,
+    template: &mut TaskSpec,
+    memory_bytes: Option<u64>,
+) {
+    let built_in = DefaultLimits { nano_cpus: None, memory_bytes, pids: Some(DEFAULT_PIDS) };
+    let tmpfs_bytes = match insert_limits(template, built_in) {
+        0 => DEFAULT_MEMORY_BYTES.cast_signed(),
+        memory_limit => memory_limit,
     };
-    let memory_bytes = insert_limits(template, built_in);
 
     let mounts = template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
     for mount in mounts.filter(|mount| mount.kind == MountType::Tmpfs) {
         let options = mount.tmpfs_options.get_or_insert_default();
         if options.size_bytes == 0 {
-            options.size_bytes = memory_bytes;
+            options.size_bytes = tmpfs_bytes;
         }
     }
 
     complete_log_driver(state, &mut template.log_driver);
+}
 
+pub(super) fn insert_constraints(policy: &StackPolicy, template: &mut TaskSpec) {
     let constraints = &mut template.placement.get_or_insert_default().constraints;
     for required in required_constraints(policy) {
         if !constraints.iter().any(|constraint| constraint == required) {

@@ -20,10 +20,12 @@ mod service;
 mod sidecars;
 
 mod completion;
+mod defaults;
 mod restriction;
 
 pub use completion::complete_admin_limits;
 pub(crate) use completion::{default_cpus, default_memory, missing_constraints};
+pub use defaults::{ReplacedService, complete_restricted_spec, describe_new_defaults};
 pub use host_options::stack_host_access;
 pub use restriction::{ProxyCompiler, check_restriction};
 pub use sidecars::check_sidecar_group;
@@ -122,9 +124,11 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Adds the stack's limits and constraints to a valid spec, and checks it.
-    pub fn admit_service(&self, spec: &mut ServiceSpec) -> Result<(), Denial> {
-        self.enforce(format!("service {}", spec.name), |checker| complete_and_check(checker, spec))
+    /// Checks a valid spec as it is with all limits and constraints of the stack.
+    pub fn admit_service(&self, spec: &ServiceSpec) -> Result<(), Denial> {
+        self.enforce(format!("service {}", spec.name), |checker| {
+            complete_and_check(checker, &mut spec.clone())
+        })
     }
 
     /// Whether a stored spec reaches a host or another stack beyond the current grants.

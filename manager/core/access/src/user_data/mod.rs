@@ -157,7 +157,7 @@ pub fn needs_admission(state: &State, stored: &StoredSpec) -> bool {
     state.access().restriction(&stored.spec.labels).is_some() || has_user_data(state, stored)
 }
 
-fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
+pub(crate) fn has_user_data(state: &State, stored: &StoredSpec) -> bool {
     stored.limited_author.is_some()
         || user_payloads(state, &stored.spec, &stored.payload_versions).next().is_some()
 }

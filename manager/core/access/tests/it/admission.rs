@@ -50,7 +50,7 @@ fn admit_object(world: &World, kind: &str, spec: &Value) -> Result<(), Denial> {
     let view = world.deployer();
     let admission = Admission::of(&view, &parse(&spec["Labels"]), None)?.unwrap();
     match kind {
-        "services" => admission.admit_service(&mut parse(spec)),
+        "services" => admission.admit_service(&parse(spec)),
         "networks" => admission.admit_network(&parse(spec)),
         "secrets" => admission.admit_payload(GrantKind::Secret, &parse(spec), &[]),
         _ => panic!("unknown kind {kind}"),

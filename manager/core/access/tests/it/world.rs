@@ -180,7 +180,9 @@ impl World {
     pub(crate) fn admit(&self, spec: &Value) -> Result<Value, Denial> {
         let view = self.deployer();
         let mut spec: ServiceSpec = parse(spec);
-        Admission::of(&view, &spec.labels, None)?.unwrap().admit_service(&mut spec)?;
+        Admission::of(&view, &spec.labels, None)?.unwrap().admit_service(&spec)?;
+        swarm_access::complete_admin_limits(&self.policy("shop"), &mut spec.task_template);
+        swarm_access::complete_restricted_spec(&view, &mut spec, None);
         Ok(json!(spec))
     }
 }
