@@ -137,6 +137,12 @@ impl Dataplane {
         self.last.as_ref()
     }
 
+    /// Returns the published ports that stay with another program, as of the last pass.
+    #[must_use]
+    pub fn taken_ports(&self) -> Vec<swarm_types::causes::TakenPort> {
+        self.ports.taken_ports()
+    }
+
     /// Opens the namespace of a network. Fails if the network does not exist on this node.
     pub fn namespace(&self, network: &str) -> Result<Netns, Error> {
         Netns::find(&self.prefix.namespace(network))?

@@ -51,7 +51,7 @@
 //! - `netfilter/firewall.rs` lets the mesh pass iptables and firewalld.
 //!   `netfilter/lost_masquerade.rs` replaces dockerd's rules after a flush.
 //! - `port_reservation.rs` keeps a published port for its first holder on this host, also while the
-//!   agent restarts. The node's status reports a conflict.
+//!   agent restarts. The node's status reports a conflict, and `port_holders.rs` names the program.
 //! - `reachability/` probes the nodes in use, and removes the backends on those that fail.
 //!   `agent/network/src/avoidance.rs` does so for DNS and the proxy.
 //! - `connections/` resets the connections of lost tasks. `agent/network/src/resets.rs` decides
@@ -73,6 +73,7 @@ mod mesh;
 mod names;
 mod netfilter;
 mod netlink;
+mod port_holders;
 mod port_reservation;
 mod private_key;
 mod probe;
@@ -111,6 +112,7 @@ pub use netfilter::task_filter::{
     BridgePort, FilteredTask, PendingStart, TaskFilter, TaskFilterConfig,
 };
 pub use netfilter::tracking::TrackedConnections;
+pub use port_holders::observe_taken_ports;
 pub use private_key::PrivateKey;
 pub use probe::{Probe, ProbeReceiver};
 pub use reachability::{

@@ -13,19 +13,21 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrIn6, bind, setsockopt, socket, sockopt,
 };
 use serde::{Deserialize, Serialize};
 use swarm_files::{Durability, FileMode, Format, OnDamage, declare_record};
+use swarm_types::{PortProtocol, causes::TakenPort};
 
 use crate::desired::{Family, Mesh, Protocol};
 use crate::devices::routes::unspecified;
 use crate::names::Prefix;
+use crate::port_holders::observe_taken_ports;
 use crate::report::Report;
-use crate::socket_table::list_listeners;
+use crate::socket_table::{OWN_THREAD, list_listeners};
 
 type PortKey = (Family, Protocol, u16);
 
@@ -49,6 +51,8 @@ pub(crate) struct PortReservations {
     owned: BTreeMap<PortKey, PortScope>,
     /// The file, and the value of `owned` that it contains.
     record: Option<(PathBuf, BTreeMap<PortKey, PortScope>)>,
+    /// The programs that were last seen on the blocked ports. Finding them reads all processes.
+    holders: Vec<TakenPort>,
 }
 
 #[derive(Debug)]
@@ -81,7 +85,7 @@ impl PortReservations {
     pub(crate) fn with_record(path: PathBuf) -> Self {
         let owned = BTreeMap::from_iter(OWNED_PORTS.load_or_discard(&path).unwrap_or_default());
 
-        Self { reservations: BTreeMap::new(), record: Some((path, owned.clone())), owned }
+        Self { record: Some((path, owned.clone())), owned, ..Self::default() }
     }
 
     /// Reserves exactly the published ports and returns the usable ones. Runs in the host
@@ -126,8 +130,40 @@ impl PortReservations {
             }
         }
 
+        let blocked = self.list_blocked();
+        self.holders = self.taken_ports();
+        if self.holders.len() < blocked.len() {
+            self.holders = observe_taken_ports(&blocked);
+        }
+
         report.warnings.extend(self.save().err());
         opened
+    }
+
+    pub(crate) fn taken_ports(&self) -> Vec<TakenPort> {
+        let blocked = self.list_blocked();
+        let mut taken = self.holders.clone();
+        taken.retain(|holder| blocked.contains(&(holder.protocol, holder.port)));
+        taken
+    }
+
+    /// Returns the ports whose traffic reaches another process in at least one family.
+    fn list_blocked(&self) -> Vec<(PortProtocol, u16)> {
+        let mut blocked = BTreeSet::new();
+        for (key, reservation) in &self.reservations {
+            if reservation.other_owner().is_none() || self.owned.contains_key(key) {
+                continue;
+            }
+
+            let (_, protocol, port) = *key;
+            let protocol = match protocol {
+                Protocol::Tcp => PortProtocol::Tcp,
+                Protocol::Udp => PortProtocol::Udp,
+                Protocol::Sctp => PortProtocol::Sctp,
+            };
+            blocked.insert((protocol, port));
+        }
+        blocked.into_iter().collect()
     }
 
     /// Tries to reserve the blocked ports, and returns whether any has another owner now. Runs in
@@ -237,7 +273,11 @@ enum PortOwner {
 
 /// Binds a port without listening, so that clients are refused and do not hang while the port has
 /// no backend.
-fn reserve(protocol: Protocol, address: IpAddr, port: u16) -> io::Result<Option<OwnedFd>> {
+pub(crate) fn reserve(
+    protocol: Protocol,
+    address: IpAddr,
+    port: u16,
+) -> io::Result<Option<OwnedFd>> {
     let kind = match protocol {
         Protocol::Tcp => SockType::Stream,
         Protocol::Udp => SockType::Datagram,
@@ -268,13 +308,11 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
         return PortOwner::Listener;
     }
 
-    let Ok(listeners) = list_listeners(Path::new("/proc/thread-self"), protocol) else {
+    let Ok(listeners) = list_listeners(OWN_THREAD.as_ref(), protocol) else {
         return PortOwner::Listener;
     };
     let on_port = listeners.iter().filter(|listener| listener.address.port() == port);
-    // An IPv6 socket may be bound to an IPv4-mapped address.
-    let mut addresses =
-        Vec::from_iter(on_port.map(|listener| listener.address.ip().to_canonical()));
+    let mut addresses = Vec::from_iter(on_port.map(|listener| listener.address.ip()));
     addresses.retain(|address| Family::of(*address) == Family::of(own));
 
     if addresses.is_empty() {
@@ -288,7 +326,7 @@ fn find_owner(protocol: Protocol, own: IpAddr, port: u16) -> PortOwner {
 
 #[cfg(test)]
 mod tests {
-    use super::{PortOwner::*, PortScope::*, *};
+    use super::{PortOwner::*, PortScope::*, decide_scope};
 
     #[test]
     fn the_scope_of_a_port_never_shrinks() {

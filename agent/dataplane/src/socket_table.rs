@@ -8,6 +8,9 @@ use std::{
     path::Path,
 };
 
+/// Stands for the namespace that the calling thread has entered.
+pub(crate) const OWN_THREAD: &str = "/proc/thread-self";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listener {
     pub address: SocketAddr,
@@ -77,7 +80,8 @@ fn parse_listener(protocol: Protocol, line: &str) -> Option<Listener> {
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes.as_slice()).ok()?),
     };
 
-    let address = SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?);
+    // An IPv6 socket may be bound to an IPv4-mapped address.
+    let address = SocketAddr::new(address.to_canonical(), u16::from_str_radix(port, 16).ok()?);
     Some(Listener { address, inode: inode.parse().ok()? })
 }
 

@@ -40,7 +40,9 @@ use swarm_dataplane::{
     Report, Underlay, transit_id,
 };
 use swarm_protocol::{Generation, NetworkView};
-use swarm_types::{Backoff, NetworkId, NodeId, PortHandover, error_chain::chain};
+use swarm_types::{
+    Backoff, NetworkId, NodeId, PortHandover, causes::TakenPort, error_chain::chain,
+};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
     time::{Instant, MissedTickBehavior, interval, sleep_until},
@@ -75,6 +77,8 @@ pub struct NetworkStatus {
     pub errors: Vec<String>,
     /// Resources that are unavailable on this host. They misdirect no traffic.
     pub warnings: Vec<String>,
+    /// The published ports that stay with another program. Each has one of the `warnings`.
+    pub taken_ports: Vec<TakenPort>,
     /// Externally changed entries that were repaired since the agent started.
     pub repaired: u64,
     /// Conntrack entries deleted since the agent started.
@@ -474,7 +478,7 @@ impl DataplaneLoop {
 
         let mut status = self.status.borrow().clone();
         let succeeded = match result {
-            Ok(PassOutcome { plan, report }) => {
+            Ok(PassOutcome { plan, report, taken_ports }) => {
                 self.resets_due_at = lock(&self.resets).planner.next_due();
                 self.has_repaired = !report.repairs.is_empty();
                 for repair in &report.repairs {
@@ -487,6 +491,7 @@ impl DataplaneLoop {
                 status.refused = refused(&plan, status.tunnel_error.as_ref());
                 status.present = plan.desired.networks.keys().cloned().collect();
                 status.errors = report.errors;
+                status.taken_ports = taken_ports;
                 status.warnings = plan
                     .refused
                     .values()
@@ -679,6 +684,7 @@ struct PassInput<'a> {
 struct PassOutcome {
     plan: Plan,
     report: Report,
+    taken_ports: Vec<TakenPort>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -756,7 +762,7 @@ fn apply_plan(
     }
 
     report.warnings.extend(reset_report.warnings);
-    PassOutcome { plan, report }
+    PassOutcome { plan, report, taken_ports: dataplane.taken_ports() }
 }
 
 #[cfg(test)]

@@ -85,6 +85,7 @@ pub use standalone::container_recovery::StandaloneContainers;
 pub use standalone::container_setup::{
     ContainerDns, EngineNetwork, NetworkKinds, NetworkSetupError,
 };
+pub use swarm_dataplane::observe_taken_ports;
 pub use tunnel_key::FILE as TUNNEL_KEY;
 pub use tunnel_process::TUNNEL;
 

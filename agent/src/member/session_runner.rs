@@ -12,12 +12,17 @@ use swarm_gateway::{
     metrics::{MemberSources, UsageSampler},
 };
 use swarm_host::{
+    blocking::run_blocking,
     session::{EpochGuard, HintListener, QuestionHandlers, Session, SessionState, TlsDialer},
     streams::{calls::serve_calls, manager_dialer::ManagerDialer},
 };
-use swarm_network::{AttachmentApi, Networks};
+use swarm_network::{AttachmentApi, Networks, observe_taken_ports};
 use swarm_pki::{LiveIdentity, RootBundle};
-use swarm_protocol::{Generation, NodeConfig, history::HistoryMarks, questions::DataPathPresence};
+use swarm_protocol::{
+    Generation, NodeConfig,
+    history::HistoryMarks,
+    questions::{DataPathPresence, TakenPorts},
+};
 use swarm_tasks::{
     images::ImageRpc,
     logs::LogReader,
@@ -148,9 +153,11 @@ impl SessionRunner {
             log_subscriptions_tx: Some(log_subscriptions_tx),
             stream_calls_tx: if allows_streams { Some(stream_calls_tx.clone()) } else { None },
             usage_source: Some(Arc::new(sampler)),
-            question_handlers: QuestionHandlers::default().with::<DataPathPresence, _>(
-                move |(peer, address)| networks.clone().probe_peer(peer, address),
-            ),
+            question_handlers: QuestionHandlers::default()
+                .with::<DataPathPresence, _>(move |(peer, address)| {
+                    networks.clone().probe_peer(peer, address)
+                })
+                .with::<TakenPorts, _>(|ports| run_blocking(move || observe_taken_ports(&ports))),
             image_server: Some(Arc::new(self.host.images.clone())),
             dialer: Arc::new(TlsDialer {
                 identity: self.identity,

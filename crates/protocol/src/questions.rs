@@ -24,7 +24,7 @@
 use crate::CodecError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
-use swarm_types::{NodeId, msgpack};
+use swarm_types::{NodeId, PortProtocol, causes::TakenPort, msgpack};
 
 /// A node with a longer response counts as silent. With this limit, the responses of 4,000 nodes
 /// fit into one response between managers.
@@ -58,6 +58,17 @@ impl Question for DataPathPresence {
     const NAME: &str = "data-path-presence";
     type Request = (NodeId, IpAddr);
     type Response = Option<bool>;
+}
+
+/// Asks on which of these ports another program of the host answers.
+pub enum TakenPorts {}
+
+impl Question for TakenPorts {
+    const NAME: &str = "taken-ports";
+    /// The write of a service waits for the responses.
+    const TIME_LIMIT: Duration = Duration::from_millis(750);
+    type Request = Vec<(PortProtocol, u16)>;
+    type Response = Vec<TakenPort>;
 }
 
 /// The nodes that a question is for.

@@ -31,7 +31,9 @@ use swarm_host::{
 use swarm_network::{NetworkConfig, Networks, host_network::observe_underlay};
 use swarm_protocol::DiagnoseRequest;
 use swarm_types::{
-    Finding, NodeDiagnosis, NodeId, Severity, causes::PROXY_PREFIX, error_chain::chain,
+    Finding, NodeDiagnosis, NodeId, Severity,
+    causes::{PROXY_PREFIX, TakenPort},
+    error_chain::chain,
 };
 use tokio::{
     sync::watch,
@@ -200,7 +202,9 @@ impl MemberChecks {
         let data_path = async {
             let (mut findings, entry_points) = self.check_data_path().await;
             if let Some((own, peer)) = entry_points {
-                findings.extend(check_published_ports(&self.networks.view(), own, peer).await);
+                let view = self.networks.view();
+                let taken_ports = self.networks.status().borrow().taken_ports.clone();
+                findings.extend(check_published_ports(&view, &taken_ports, own, peer).await);
             }
             findings
         };
@@ -319,7 +323,8 @@ impl MemberChecks {
             )],
             problems => problems
                 .iter()
-                .map(|problem| problem.trim_start_matches(PROXY_PREFIX))
+                .map(|problem| problem.trim_start_matches(PROXY_PREFIX).to_owned())
+                .chain(status.taken_ports.iter().map(TakenPort::describe))
                 .map(|problem| Finding::error("proxy", problem, ADVICE))
                 .collect(),
         }
@@ -440,14 +445,19 @@ impl NetworkInspector for MemberChecks {
         Box::pin(async move {
             loop {
                 let mut problems = self.path_problems();
-                problems.extend(status.borrow_and_update().problems().cloned());
+                let networks = status.borrow_and_update().clone();
+                problems.extend(networks.problems().cloned());
                 let proxy = proxy_rx.borrow_and_update().clone();
                 problems.extend(proxy.problems);
                 for copy in self.managers.check_manager_copies() {
                     problems.push(format!("{}. {}", copy.message, copy.advice));
                 }
 
-                let problems = HostProblems { texts: problems, port_refusals: proxy.port_refusals };
+                let problems = HostProblems {
+                    texts: problems,
+                    port_refusals: proxy.port_refusals,
+                    taken_ports: [networks.taken_ports, proxy.taken_ports].concat(),
+                };
                 if problems != *reported {
                     return problems;
                 }

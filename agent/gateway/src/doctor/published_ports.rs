@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 use swarm_protocol::NetworkView;
-use swarm_types::{Finding, PortProtocol};
+use swarm_types::{Finding, PortProtocol, causes::TakenPort};
 use tokio::{net::TcpStream, time::timeout};
 
 const CHECK: &str = "published-port";
@@ -21,9 +21,10 @@ const CONNECTIONS_MAX: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// Connects to this host and to one `peer`. Only a connection from another host passes the firewall
-/// rules that clients meet.
+/// rules that clients meet. A connection to one of the `taken_ports` would reach another program.
 pub(super) async fn check_published_ports(
     view: &NetworkView,
+    taken_ports: &[TakenPort],
     own: IpAddr,
     peer: Option<IpAddr>,
 ) -> Vec<Finding> {
@@ -43,12 +44,25 @@ pub(super) async fn check_published_ports(
         }
     }
 
+    let mut findings = Vec::new();
+    for taken in taken_ports {
+        if taken.protocol == PortProtocol::Tcp {
+            ports.remove(&taken.port);
+        }
+        findings.push(Finding::warning(
+            CHECK,
+            format!("{}, which a service publishes", taken.describe()),
+            "Stop that program, or publish another port",
+        ));
+    }
+
     let mut checks = Vec::new();
     for (port, (service, tasks)) in ports.into_iter().take(PORTS_MAX) {
         checks.push(check_port(service, (own, port).into(), CONNECTIONS_MAX.min(tasks), true));
         checks.extend(peer.map(|peer| check_port(service, (peer, port).into(), 1, false)));
     }
-    join_all(checks).await
+    findings.extend(join_all(checks).await);
+    findings
 }
 
 async fn check_port(

@@ -30,7 +30,7 @@ use swarm_protocol::{
 };
 use swarm_types::{
     NodeDescription, NodeDiagnosis, NodeId, RemoteManager, Timestamp, TunnelEndpoint,
-    causes::{NodeCauses, PortRefusal},
+    causes::{NodeCauses, PortRefusal, TakenPort},
     hosts::COPY_ADVICE,
     limits::NODE_MESSAGE_BYTES_MAX,
     lookup::Lookup,
@@ -105,6 +105,8 @@ pub struct HostProblems {
     pub texts: Vec<String>,
     /// The meaning of the texts that are about the port of a route.
     pub port_refusals: Vec<PortRefusal>,
+    /// The meaning of the texts that are about a port of another program.
+    pub taken_ports: Vec<TakenPort>,
 }
 
 /// Diagnoses this host and its cluster networks.
@@ -540,11 +542,13 @@ impl<T: TaskWorker> Session<T> {
     }
 
     fn with_clock_fault(&self, problems: &HostProblems) -> Event {
-        let HostProblems { mut texts, port_refusals } = problems.clone();
+        let HostProblems { mut texts, port_refusals, taken_ports } = problems.clone();
         let clock_fault = self.state.borrow().clock_fault.map(|fault| fault.to_string());
         texts.extend(clock_fault.clone());
 
-        Event::Problems(texts, NodeCauses { clock_fault, port_refusals, ..NodeCauses::default() })
+        let causes =
+            NodeCauses { clock_fault, port_refusals, taken_ports, ..NodeCauses::default() };
+        Event::Problems(texts, causes)
     }
 
     async fn on_accepted(&mut self, addr: &str) {

@@ -25,16 +25,16 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use swarm_dataplane::Prefix;
-use swarm_host::watch_ext::send_if_changed;
+use swarm_dataplane::{Prefix, observe_taken_ports};
+use swarm_host::{blocking::run_blocking, watch_ext::send_if_changed};
 use swarm_protocol::{
     Generation,
     proxy::{FromProxy, ProxyConfig, ProxyDelta, RequestCount, ToProxy},
 };
 use swarm_types::{
-    Backoff, ProxySpec, ServiceId,
+    Backoff, PortProtocol, ProxySpec, ServiceId,
     canary::CanaryCounts,
-    causes::{PROXY_PREFIX, PortRefusal},
+    causes::{PROXY_PREFIX, PortRefusal, TakenPort},
     error_chain::chain,
     limits::truncate_status_text,
 };
@@ -65,6 +65,8 @@ pub struct ProxyStatus {
     pub is_serving: bool,
     pub problems: Vec<String>,
     pub port_refusals: Vec<PortRefusal>,
+    /// The ports that keep the proxy from starting.
+    pub taken_ports: Vec<TakenPort>,
 }
 
 #[derive(Clone)]
@@ -107,6 +109,8 @@ pub(super) struct ProxyLoop {
     /// The process that has not taken over the control socket yet, with its launch id.
     starting: Option<(Child, String)>,
     launch_error: Option<String>,
+    /// Those of the last failed start.
+    taken_ports: Vec<TakenPort>,
     backoff: Backoff,
     next_launch_at: Instant,
     responded_at: Instant,
@@ -130,6 +134,7 @@ impl ProxyLoop {
             connection: None,
             starting: None,
             launch_error: None,
+            taken_ports: Vec::new(),
             backoff: LAUNCH_BACKOFF,
             next_launch_at: Instant::now(),
             responded_at: Instant::now(),
@@ -172,10 +177,20 @@ impl ProxyLoop {
                     };
                     self.launch_error = Some(self.launcher.last_log_line().unwrap_or(exit));
                     self.starting = None;
+                    let ports = self.list_ports();
+                    self.taken_ports = run_blocking(move || observe_taken_ports(&ports)).await;
                 }
                 () = sleep(interval), if self.is_desired == Some(true) => {}
             }
         }
+    }
+
+    fn list_ports(&self) -> Vec<(PortProtocol, u16)> {
+        let config = self.config_rx.borrow();
+        let Some(member) = config.member() else { return Vec::new() };
+
+        let spec = &member.view.proxy.spec;
+        vec![(PortProtocol::Tcp, spec.http_port), (PortProtocol::Tcp, spec.https_port)]
     }
 
     async fn reconcile(&mut self) {
@@ -338,11 +353,19 @@ impl ProxyLoop {
 
         let refusals = self.connection.iter().flat_map(|connection| &connection.port_refusals);
         let port_refusals = refusals.take(PROBLEMS_MAX).cloned().collect();
+        let taken_ports =
+            if self.launch_error.is_some() { self.taken_ports.clone() } else { Vec::new() };
         let is_serving =
             self.connection.as_ref().is_some_and(|connection| connection.confirmed.is_some());
         send_if_changed(
             &self.status_tx,
-            ProxyStatus { is_desired: self.is_desired, is_serving, problems, port_refusals },
+            ProxyStatus {
+                is_desired: self.is_desired,
+                is_serving,
+                problems,
+                port_refusals,
+                taken_ports,
+            },
         );
     }
 }

@@ -95,6 +95,13 @@ impl StatelessSteps for CreateService {
     }
 }
 
+impl CreateService {
+    #[must_use]
+    pub fn sent_spec(&self) -> &ServiceSpec {
+        &self.spec
+    }
+}
+
 pub struct ResolvedCreation {
     spec: ServiceSpec,
     limited_author: Option<String>,

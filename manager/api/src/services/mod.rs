@@ -7,6 +7,7 @@ pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod revisions;
 pub(crate) mod schedules;
+pub(crate) mod taken_ports;
 pub(crate) mod tasks;
 
 use crate::{Context, networks, volumes::project_survey::check_new_writers};
@@ -18,7 +19,7 @@ use swarm_access::View;
 use swarm_admission::{
     commit::{WritePlan, commit, linearizable_state, require_cluster},
     ineffective,
-    pipeline::{StatelessSteps as _, admit, admit_valid, plan_write},
+    pipeline::{StatelessSteps as _, admit_valid, plan_write},
     request::ApiRequest,
     resolve,
     routes::route_warnings,
@@ -34,6 +35,7 @@ use swarm_planner::{
 use swarm_specs::{SpecConstraints, insert_defaults, service_status::service_status};
 use swarm_state::State;
 use swarm_types::{RegistryAuth, Service, ServiceId, ServiceSpec, sidecar::primary_name};
+use taken_ports::check_new_ports;
 
 const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
 
@@ -99,7 +101,10 @@ struct CreateResponse {
 }
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
-    let (id, warning) = admit::<CreateService>(&context.committer, request).await?;
+    let creation = CreateService::decode(request)?.complete().validate(request)?;
+    check_new_ports(context, request, &creation, creation.sent_spec()).await?;
+
+    let (id, warning) = admit_valid(&context.committer, request, creation).await?;
     let warnings = warnings(context, request, id, warning);
     json(StatusCode::CREATED, &CreateResponse { id, warnings })
 }
@@ -115,6 +120,10 @@ pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult
     let update = UpdateService::decode(request)?.complete().validate(request)?;
     check_detected_port(context, request, &update).await?;
     check_other_writers(context, request, &update).await?;
+    // An urgent rollback must not wait for one host.
+    if let Some(spec) = update.sent_spec() {
+        check_new_ports(context, request, &update, spec).await?;
+    }
 
     let output = admit_valid(&context.committer, request, update).await?;
     respond_to_update(context, request, output)

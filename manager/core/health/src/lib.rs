@@ -33,6 +33,7 @@ mod clean_exit;
 mod reasons;
 mod relapses;
 mod slots;
+mod taken_ports;
 mod tally;
 
 mod progress;
@@ -69,5 +70,6 @@ pub use slots::{
     Health, Phase, SlotKey, SpecComparisons, container_id, has_container, image_name, probation,
     slot_holders, slot_key, slot_rank,
 };
+pub use taken_ports::{TakenServicePort, find_new_taken_port, find_taken_port, list_new_ports};
 pub use tally::{NodeTally, ServiceTally, Tally};
 pub use usage::{Usage, limits, reservations, to_usage};

@@ -80,7 +80,15 @@ pub(super) fn a_port_conflict_shows_in_the_node_status(cluster: &Cluster) -> Res
         .host(3)
         .docker(&["run", "--detach", "--name", "holder", "--publish", &publish, WEB_1])?
         .ok()?;
-    create_service(cluster, 1, &spec("late", 1, &[], &[OCCUPIED_PORT]))?;
+    let late = spec("late", 1, &[], &[OCCUPIED_PORT]);
+    let refusal = format!("{:?}", create_service(cluster, 1, &late));
+    let conflict = format!("answers on port {OCCUPIED_PORT}/tcp");
+    ensure!(refusal.contains(&format!("{conflict} of node h3")), "{refusal}");
+
+    // A silent node refuses nothing, and reports the port when it returns.
+    cluster.agent(3).kill()?;
+    create_service(cluster, 1, &late)?;
+    cluster.agent(3).start_again()?;
     cluster.wait_running("late", 1, TIMEOUT)?;
     let message = || {
         Ok::<_, anyhow::Error>(text_at(&cluster.node(3)?, "/Status/Message").unwrap_or_default())
@@ -93,6 +101,8 @@ pub(super) fn a_port_conflict_shows_in_the_node_status(cluster: &Cluster) -> Res
         );
         Ok(())
     })?;
+    let findings = cluster.swarm(3, &["doctor"])?;
+    ensure!(findings.stdout.contains(&conflict), "{findings}");
     let http_get = |number: u8| {
         cluster.testbed().http_get_from_outside((cluster.host(number).ip(), OCCUPIED_PORT), "/")
     };

@@ -13,5 +13,7 @@ mod node;
 mod task;
 
 pub use filter::{FILTERS, Filter, NO_NODE};
-pub use node::{NodeCauses, PROXY_PREFIX, PortRefusal};
+pub use node::{
+    NodeCauses, PROXY_PREFIX, PortRefusal, TAKEN_PORTS_MAX, TakenPort, bound_taken_ports,
+};
 pub use task::{CauseKind, TaskCause};

@@ -1,6 +1,6 @@
 //! The facts behind the status message of a node.
 
-use crate::{is_default, limits::truncate_status_text};
+use crate::{PortProtocol, is_default, limits::truncate_status_text};
 use serde::{Deserialize, Serialize};
 
 /// Begins a problem that the agent relays for its proxy.
@@ -9,6 +9,10 @@ pub const PROXY_PREFIX: &str = "proxy: ";
 const PORT_REFUSALS_MAX: usize = 64;
 /// No service has a longer name.
 const NAME_BYTES_MAX: usize = 255;
+/// A node names no further ports of other programs.
+pub const TAKEN_PORTS_MAX: usize = 64;
+/// The kernel keeps 15 bytes of the name of a process.
+const PROGRAM_BYTES_MAX: usize = 15;
 
 /// The parts of a node's status message that the managers act on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +29,9 @@ pub struct NodeCauses {
     pub clock_fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub port_refusals: Vec<PortRefusal>,
+    /// The ports that the routing mesh or the proxy cannot open.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub taken_ports: Vec<TakenPort>,
 }
 
 impl NodeCauses {
@@ -35,6 +42,35 @@ impl NodeCauses {
         self.clock_fault.iter_mut().for_each(truncate_status_text);
         self.port_refusals.retain(|refusal| refusal.service.len() <= NAME_BYTES_MAX);
         self.port_refusals.truncate(PORT_REFUSALS_MAX);
+        bound_taken_ports(&mut self.taken_ports);
+    }
+}
+
+/// A port of a host on which another program answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenPort {
+    pub protocol: PortProtocol,
+    pub port: u16,
+    /// The name of the process, if the agent can see it.
+    pub program: Option<String>,
+}
+
+impl TakenPort {
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let Self { protocol, port, program } = self;
+        let name = program.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+
+        format!("another program{name} answers on port {port}/{protocol}")
+    }
+}
+
+/// Limits the size of a node's report. Any user of a host chooses the name of a process, and that
+/// name reaches the terminal of an admin.
+pub fn bound_taken_ports(ports: &mut Vec<TakenPort>) {
+    ports.truncate(TAKEN_PORTS_MAX);
+    for TakenPort { program, .. } in ports {
+        program.take_if(|name| name.len() > PROGRAM_BYTES_MAX || name.contains(char::is_control));
     }
 }
 
