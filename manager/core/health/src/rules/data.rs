@@ -75,14 +75,14 @@ pub(super) fn check_newer_copies(Observations { view, .. }: &Observations<'_>) -
     problems
 }
 
-/// Reports the containers that should have restarted in place, and were replaced after all.
+/// Reports the containers that should have restarted in place, and were replaced unasked.
 pub(super) fn check_container_files(
     &Observations { view, now, .. }: &Observations<'_>,
     service: &Service,
 ) -> Option<Problem> {
     let tasks = view.state.tasks_of_service(service.id);
     let mut losses =
-        Vec::from_iter(tasks.filter_map(|task| Some((task.lost_files_until(now)?, task))));
+        Vec::from_iter(tasks.filter_map(|task| Some((task.unplanned_loss_until(now)?, task))));
     losses.sort_by_key(|(until, task)| (*until, task.id));
     let (_, first) = losses.first()?;
     let (end, _) = losses.last()?;

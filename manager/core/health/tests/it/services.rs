@@ -139,6 +139,20 @@ fn a_route_reports_its_own_faults_but_not_the_outage_of_its_service() {
 }
 
 #[test]
+fn the_files_of_a_planned_stop_are_no_problem() {
+    let mut world = World::new();
+    let wiki = world.add_service("shop_wiki", |_| {});
+    world.add_task(&wiki, TaskState::Shutdown, |task| {
+        task.desired_state = TaskState::Shutdown;
+        task.give_up_slot();
+        task.keep_files_of_planned_stop(at(DAY));
+    });
+    world.add_task(&wiki, TaskState::Running, |task| task.created_at = at(1));
+
+    assert_eq!(world.report(DAY - 1), "");
+}
+
+#[test]
 fn lost_files_are_reported_with_their_container_until_a_stated_time() {
     let mut world = World::new();
     let wiki = world.add_service("shop_wiki", |_| {});

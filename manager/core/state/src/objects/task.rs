@@ -92,6 +92,9 @@ pub struct Task {
     /// Read it with [`Task::lost_files_until`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) lost_files_until: Option<Timestamp>,
+    /// Read it with [`Task::unplanned_loss_until`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_loss_planned: bool,
     /// Read it with [`Task::held_stop`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) held_stop: Option<Box<HeldStop>>,
@@ -200,6 +203,7 @@ impl Task {
             unfit: false,
             deferred_stop: None,
             lost_files_until: None,
+            is_loss_planned: false,
             held_stop: None,
             ignores_quorum: false,
             running_since: None,

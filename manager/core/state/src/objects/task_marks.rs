@@ -268,14 +268,27 @@ impl Task {
 
 /// The files of a container that should have restarted in place, and was replaced after all.
 impl Task {
-    /// Returns the end of the report of their loss, if that lies after `now`.
+    /// Returns until when the history keeps the container, if that lies after `now`.
     #[must_use]
     pub fn lost_files_until(&self, now: Timestamp) -> Option<Timestamp> {
         self.lost_files_until.filter(|end| now < *end)
     }
 
+    /// Like [`Self::lost_files_until`], but only for a loss that the operator does not expect. The
+    /// container of a restored task is gone with its host, unless that host reports it again.
+    #[must_use]
+    pub fn unplanned_loss_until(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.is_loss_planned || self.unreported { None } else { self.lost_files_until(now) }
+    }
+
     pub fn report_lost_files(&mut self, until: Timestamp) {
         self.lost_files_until = Some(until);
+    }
+
+    /// Keeps the container of a task whose replacement the operator has asked for.
+    pub fn keep_files_of_planned_stop(&mut self, until: Timestamp) {
+        self.lost_files_until = Some(until);
+        self.is_loss_planned = true;
     }
 }
 

@@ -4,6 +4,8 @@
 //! the dashboards. The mark becomes a problem for a day. It also keeps the task in the history, so
 //! that its agent does not remove the container from which the operator can copy the files.
 //!
+//! A drain, a move and a restore warn before the stop. Their mark only keeps the task.
+//!
 //! A new version of a secret or a config is no change of the spec. Neither is an update that is
 //! rolled back.
 
@@ -13,12 +15,13 @@ use crate::{
     slots::SlotKey,
 };
 use std::{collections::BTreeSet, time::Duration};
+use swarm_data::volumes::mounts::group_users;
 use swarm_specs::{
     predicates::{group_restarts_in_place, is_live, is_stop_final, restarts_in_place},
     spec_diff::SpecDiff,
 };
 use swarm_state::{Service, State, Task};
-use swarm_types::{SharedSpec, TaskState, volumes::VolumeUse};
+use swarm_types::{Availability, SharedSpec, TaskState, volumes::VolumeUse};
 
 /// An operator learns of a failover at night during the next day.
 const REPORT_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -83,7 +86,39 @@ pub(super) fn mark_lost_files(
         return;
     }
 
-    report_loss(pass, key, task);
+    if is_planned_stop(pass, key, task, cause) {
+        let until = pass.planning.now.after(REPORT_PERIOD);
+        pass.edit(key, task.id, |task| task.keep_files_of_planned_stop(until));
+    } else {
+        report_loss(pass, key, task);
+    }
+}
+
+/// Whether a drain, a move or a restore stops a task that would otherwise keep running.
+fn is_planned_stop(
+    pass: &ServicePass<'_, '_>,
+    key: SlotKey,
+    task: &Task,
+    cause: StopCause,
+) -> bool {
+    let Some(node) = pass.planning.node(task.node_id) else { return false };
+    if !pass.is_node_alive(task.node_id) || task.is_absent() || task.status.state.is_terminal() {
+        return false;
+    }
+
+    let is_drained = node.api.spec.availability == Availability::Drain;
+    let follows_moved_primary =
+        pass.primary(key).is_some_and(|primary| uses_moving_data(pass.planning.state, &primary));
+    cause == StopCause::DataReplaced || is_drained || follows_moved_primary
+}
+
+fn uses_moving_data(state: &State, task: &Task) -> bool {
+    let Some(node) = task.node_id else { return false };
+
+    let parts = state.volumes().active_moves().flat_map(|moving| moving.parts());
+    parts
+        .filter(|part| part.source == node || part.target == node)
+        .any(|part| group_users(state, &part.volumes, node).iter().any(|user| user.id == task.id))
 }
 
 fn is_being_updated(state: &State, task: &Task) -> bool {

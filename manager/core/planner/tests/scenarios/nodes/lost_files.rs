@@ -38,6 +38,27 @@ fn every_replacement_without_a_new_spec_is_a_loss() {
 }
 
 #[test]
+fn a_drain_of_a_node_that_is_up_is_no_problem() {
+    for create in [wiki, with_in_place_sidecar] {
+        let problems = [false, true].map(|is_down| {
+            let mut world = create();
+            if is_down {
+                world.down("n1");
+                world.settle();
+            }
+
+            world.drain("n1");
+            world.settle_for(2);
+
+            assert_eq!(count_losses(&world), 1);
+            world.state.tasks().filter_map(|task| task.unplanned_loss_until(world.now)).count()
+        });
+
+        assert_eq!(problems, [0, 1]);
+    }
+}
+
+#[test]
 fn the_history_keeps_the_container_for_a_day_under_any_limit() {
     let mut world = wiki();
     world.history_limit(0);
