@@ -1,12 +1,13 @@
 //! `stack deploy` and `stack rollback`: hand a deployment to the leader, and report it.
 
+use super::plan::print_remarks;
 use super::request::RequestFlags;
 use super::saved_plan::SavedPlan;
 use super::{endpoint, wait};
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, values};
 use crate::error::{CliError, CliResult};
-use crate::output::{print_line, warn};
+use crate::output::print_line;
 use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use swarm_client::paths;
@@ -97,12 +98,11 @@ async fn report(
     name: &str,
     cli: &Cli,
 ) -> CliResult {
-    started.warnings.iter().for_each(|warning| warn(warning));
-
     // The leader prunes last, and only after a success.
     let (removals, others): (Vec<_>, Vec<_>) =
         started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
     print_actions(&others)?;
+    print_remarks(&started.notes, &started.warnings);
 
     if !flags.detach.unwrap_or_default() {
         wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;

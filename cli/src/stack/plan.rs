@@ -5,8 +5,9 @@ use super::request::RequestFlags;
 use super::saved_plan::SavedPlan;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::output::{print_line, warn};
+use crate::output::{print_line, print_to_stderr, warn};
 use crate::revisions::print_changes;
+use anstyle::Style;
 use std::path::PathBuf;
 use swarm_client::paths;
 use swarm_types::deploy::{ObjectAction, StackPlan};
@@ -52,7 +53,7 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
             print_line(&serde_json::to_string(&plan).map_err(|error| error.to_string())?)?
         }
     }
-    plan.warnings.iter().for_each(|warning| warn(warning));
+    print_remarks(&plan.notes, &plan.warnings);
     CliError::join(plan.errors.iter().map(CliError::new).collect())?;
 
     if let Some(path) = &args.out {
@@ -62,6 +63,16 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     }
 
     if plan.changes.is_empty() { Ok(()) } else { Err(CliError::silent(HAS_CHANGES)) }
+}
+
+/// The warnings come last, so that no note scrolls them away.
+pub(super) fn print_remarks(notes: &[String], warnings: &[String]) {
+    for note in notes {
+        print_to_stderr(Style::new(), &format!("Note: {note}"));
+    }
+    for warning in warnings {
+        warn(warning);
+    }
 }
 
 fn print_text(plan: &StackPlan, name: &str) -> CliResult {

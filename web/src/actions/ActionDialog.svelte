@@ -122,6 +122,7 @@
         <p class="muted" aria-live="polite">
           {#if preview}<Prose text={preview.effect ?? (isPlanning ? "Planning…" : "")} />{:else}{hint}{/if}
         </p>
+        {#each preview?.notes ?? [] as text}<p class="muted"><Prose {text} /></p>{/each}
         {#each preview?.warning?.split("\n").filter(Boolean) ?? [] as text}<p class="notice warn"><Prose {text} /></p>{/each}
       </section>
       {#if preview}

@@ -46,6 +46,8 @@ export interface Preview {
   effect?: string;
   /** Asks the manager for the parts that this preview lacks. The confirmation waits for them. */
   fetchPlan?(): Promise<Partial<Preview>>;
+  /** What becomes true with the change. It needs no action, and precedes the warnings. */
+  notes?: string[];
   warning?: string;
   /** The command line with the same result. */
   command: string;

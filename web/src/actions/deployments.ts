@@ -51,11 +51,12 @@ export async function deployStack(draft: Draft): Promise<Action> {
 }
 
 /** An empty plan can be confirmed too: it stores the text, or ends a deployment that runs or has failed. */
-function previewPlan({ Changes, Errors, Warnings }: StackPlan, effect: string, warnings: string[] = []) {
+function previewPlan({ Changes, Errors, Notes, Warnings }: StackPlan, effect: string, warnings: string[] = []) {
   return {
     objects: Changes.length ? Changes : undefined,
     effect: Errors.length ? "" : Changes.length ? effect : "No object changes.",
     refusal: Errors.join("\n"),
+    notes: Notes,
     warning: [...new Set([...Warnings, ...warnings])].join("\n"),
   };
 }

@@ -17,6 +17,8 @@ pub struct StackPlan {
     pub images: BTreeMap<String, String>,
     /// The reasons for which the manager would refuse the deployment, such as a quota.
     pub errors: Vec<String>,
+    /// What becomes true with this deployment, such as the node of a bind. It needs no action.
+    pub notes: Vec<String>,
     /// Includes the tasks that would fit on no node.
     pub warnings: Vec<String>,
 }

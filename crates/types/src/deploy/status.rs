@@ -12,6 +12,8 @@ pub struct DeployStarted {
     /// The [`Deployment::number`].
     pub number: u64,
     pub changes: Vec<ObjectChange>,
+    /// What becomes true with this deployment. It needs no action.
+    pub notes: Vec<String>,
     pub warnings: Vec<String>,
 }
 

@@ -255,8 +255,12 @@ impl AdmittedDeployment {
             .named(name)
             .and_then(|stack| stack.revisions.last())
             .map_or(0, |entry| entry.api.number);
-        let started =
-            DeployStarted { number, changes: self.plan.changes, warnings: self.plan.warnings };
+        let started = DeployStarted {
+            number,
+            changes: self.plan.changes,
+            notes: self.plan.notes,
+            warnings: self.plan.warnings,
+        };
         Ok(WritePlan {
             detail: format!("revision {revision}{restores}"),
             ..staging.finish(started)

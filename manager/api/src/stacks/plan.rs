@@ -28,8 +28,8 @@ use swarm_admission::{
 };
 use swarm_data::volumes::contested_sticky_data;
 use swarm_deploy::{
-    ExposedPorts, PlannedStack, Surveys, add_route_ports, as_added, deploy_order, describe_removal,
-    describe_service, plan_images, plan_project, replaces_task, takes_over,
+    ExposedPorts, PlannedStack, Remarks, Surveys, add_route_ports, as_added, deploy_order,
+    describe_removal, describe_service, plan_images, plan_project, replaces_task, takes_over,
 };
 use swarm_planner::{
     payloads::make_payload_current, quorum::forecast_deployment, scheduler::preview_placement,
@@ -136,10 +136,13 @@ pub(crate) fn dry_run<'a>(
     };
 
     let images = plan_images(view, stack, &mut request.stack, crate::now());
-    let port_notes = add_route_ports(view, &mut request.stack, &facts.exposed_ports);
+    let ports = add_route_ports(view, &mut request.stack, &facts.exposed_ports);
     let mut project = plan_project(view, stack, &mut request.stack, &facts.surveys);
+    for part in [&project, &images, &ports] {
+        run.plan.notes.extend(part.notes.to_lines());
+        run.plan.warnings.extend(part.warnings.to_lines());
+    }
     project.errors.extend(images.errors);
-    run.plan.warnings = [project.notes, images.notes, port_notes].concat();
 
     let result = if project.errors.is_empty() {
         run.prepared.add(Vec::new(), project.changes)
@@ -413,12 +416,15 @@ impl DryRun<'_> {
     }
 }
 
-/// Begins each warning with the name of its service.
+/// Returns each text once, after the names of its services.
 pub(super) fn name_services(state: &State, warnings: &[(ServiceId, String)]) -> Vec<String> {
-    let name_service = |(id, text): &(ServiceId, String)| {
-        Some(format!("service {}: {text}", state.service(*id)?.current.spec.name))
-    };
-    warnings.iter().filter_map(name_service).collect()
+    let mut remarks = Remarks::default();
+    for (id, text) in warnings {
+        if let Some(service) = state.service(*id) {
+            remarks.push_for(&service.current.spec.name, text.clone());
+        }
+    }
+    remarks.to_lines()
 }
 
 /// Checks the services that will use the changed secrets and configs once the deployment has ended.

@@ -35,6 +35,7 @@ mod history;
 mod order;
 mod plan;
 mod project;
+mod remarks;
 mod service_history;
 
 pub use deployment::*;
@@ -52,4 +53,5 @@ pub use project::{
     check_project_data_kept, check_volumes_not_taken, check_volumes_still_free, concerns_project,
     list_routed_images, plan_images, plan_project, replaces_task, survey_request,
 };
+pub use remarks::Remarks;
 pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};

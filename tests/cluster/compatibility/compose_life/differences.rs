@@ -132,7 +132,7 @@ const KNOWN_DIFFERENCES: &[KnownDifference] = &[
 ];
 
 impl Mismatch<'_> {
-    /// `plan` is the output of the last deployment.
+    /// `plan` is the output of the stack's deployments.
     pub(super) fn find_explanation(&self, plan: &str) -> Option<&'static KnownDifference> {
         let key = if self.aspect == Aspect::MigrationRun { MIGRATION } else { self.slot.service };
         let service = format!("{}_{key}", self.project.name);

@@ -22,7 +22,7 @@ pub(super) struct Life<'a> {
     under_compose: Containers<'a>,
     here: Containers<'a>,
     incidents: BTreeMap<Slot, BTreeSet<Incident>>,
-    /// The output of the last deployment of the stack.
+    /// The output of the deployments since the stack was created. Only one of them has each note.
     plan: String,
     steps: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl<'a> Life<'a> {
         format!(
             "== {SEEDS_VARIABLE}={seed}..{} make test-long PART=compose\n{error:#}\n\
              -- the steps\n{steps}-- the images\n{:?}\n-- the last file\n{file}\n\
-             -- the last deployment\n{plan}",
+             -- the deployments\n{plan}",
             seed + 1,
             self.project.images,
         )
@@ -148,7 +148,11 @@ impl<'a> Life<'a> {
 
         self.hosts.deploy(Side::Compose, &self.project, deployment.pulls)?.ok()?;
         let output = self.hosts.deploy(Side::Swarm, &self.project, deployment.pulls)?;
-        self.plan = output.to_string();
+        if matches!(deployment.change, Some(Change::Removal)) {
+            self.plan.clear();
+        }
+        self.plan.push_str(&output.to_string());
+        self.plan.push('\n');
 
         match output.code().context("a signal has ended the deployment")? {
             0 => Ok(()),

@@ -14,7 +14,7 @@
 //! 5. The registry.
 //!
 //! Invariants:
-//! - Each change of a service's image has a note, and so has each tag without a digest.
+//! - Each change of a service's image has a note, and so has each new tag without a digest.
 //! - A failed look-up changes no image that the stack has.
 
 use super::ProjectPlan;
@@ -26,8 +26,8 @@ use swarm_types::{
     Platform, STACK_IMAGE_LABEL, ServiceSpec, Timestamp,
     claims::DataClaim,
     deploy::{
-        BUILT_LABEL, ComposeProject, ImageLookup, NodeImage, Outcome, PullPolicy, RegistryImage,
-        StackSpec,
+        BUILT_LABEL, COMPOSE_LABEL, ComposeProject, ImageLookup, NodeImage, Outcome, PullPolicy,
+        RegistryImage, StackSpec,
     },
     distribution::has_platforms,
     validate::ImageReference,
@@ -35,6 +35,12 @@ use swarm_types::{
 
 /// As many as the engine prints of an id.
 const SHOWN_DIGITS: usize = 12;
+
+const CHANGED_BY_FILE: &str = "the file names another one";
+const FIRST_PULL_NOTE: &str = "unlike in Compose, a new service gets the registry's present image, \
+     also if another version ran before `stack rm`";
+const UNPINNED_NOTE: &str = "unlike in Compose, the tag has no digest, so each new container gets \
+     the image that the tag names then, and a deployment may miss a new build; --pull pins the tag";
 
 /// Pins the images of `spec`, which must still have its project.
 pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestamp) -> ProjectPlan {
@@ -48,10 +54,9 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
     let pulled: BTreeSet<_> =
         tags.iter().flatten().filter(|tag| tag.is_pull_due(now)).map(|tag| &tag.line).collect();
 
-    let mut unpinned = Vec::new();
-    let mut first_pulls = Vec::new();
     for (service, tag) in spec.services.iter_mut().zip(&tags) {
         let spec = &mut service.spec;
+        let deployed = images.service_named(&spec.name).map(|live| &*live.current.spec);
         let mut reason = explain_own_image(spec);
 
         if let Some(tag) = tag {
@@ -64,38 +69,29 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
                 }
             };
 
-            if !tag.apply(choice, spec) {
-                unpinned.push(spec.name.clone());
+            let is_pinned = tag.apply(choice, spec);
+            let is_unchanged = deployed.is_some_and(|old| {
+                old.labels.contains_key(COMPOSE_LABEL) && parse_image(old) == parse_image(spec)
+            });
+            if !is_pinned && !is_unchanged {
+                plan.notes.push_for(&spec.name, UNPINNED_NOTE.to_owned());
             }
+
             reason = choice.explain();
-            let note = tag.describe_alternative(choice, is_pulled, spec);
-
-            // No record tells a new service from one that `stack rm` has removed.
-            let is_new = images.service_named(&spec.name).is_none();
-            if is_new && note.is_none() && matches!(choice, Choice::FirstPull(_)) {
-                first_pulls.push(spec.name.clone());
+            match tag.describe_alternative(choice, is_pulled, spec) {
+                Some(Alternative::Offered(text)) => plan.notes.push_for(&spec.name, text),
+                Some(Alternative::Missed(text)) => plan.warnings.push_for(&spec.name, text),
+                // No record tells a new service from one that `stack rm` has removed.
+                None if deployed.is_none() && matches!(choice, Choice::FirstPull(_)) => {
+                    plan.notes.push_for(&spec.name, FIRST_PULL_NOTE.to_owned());
+                }
+                None => {}
             }
-            plan.notes.extend(note.map(|note| format!("service {}: {note}", spec.name)));
         }
 
-        if let Some(live) = images.service_named(&spec.name) {
-            plan.notes.extend(describe_change(&live.current.spec, spec, reason));
+        if let Some(change) = deployed.and_then(|old| describe_change(old, spec, reason)) {
+            plan.notes.push_for(&spec.name, change);
         }
-    }
-
-    if !first_pulls.is_empty() {
-        plan.notes.push(format!(
-            "{}: unlike in Compose, a new service gets the registry's present image, also if \
-             another version ran before `stack rm`",
-            first_pulls.join(", ")
-        ));
-    }
-    if !unpinned.is_empty() {
-        plan.notes.push(format!(
-            "{}: unlike in Compose, the tag has no digest, so each new container gets the image \
-             that the tag names then, and a deployment may miss a new build; --pull pins the tag",
-            unpinned.join(", ")
-        ));
     }
     plan
 }
@@ -131,6 +127,14 @@ enum Choice<'a> {
     /// The registry's image for a tag that is new to the stack and to the managers.
     FirstPull(&'a RegistryImage),
     Unpinned,
+}
+
+/// Describes an image that the operator may have expected in place of the chosen one.
+enum Alternative {
+    /// The registry has another image, which Compose would not pull either.
+    Offered(String),
+    /// The operator has asked for that image, or the data may need it.
+    Missed(String),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -280,7 +284,9 @@ impl Tag {
         choice: Choice<'_>,
         is_pulled: bool,
         spec: &ServiceSpec,
-    ) -> Option<String> {
+    ) -> Option<Alternative> {
+        use Alternative::{Missed, Offered};
+
         let line = &self.line;
         let digest = digest_of(image_of(spec));
         let has_tag_moved =
@@ -293,35 +299,35 @@ impl Tag {
         let origin_error = new_on_nodes.and_then(|image| image.origin_error.as_ref());
 
         match choice {
-            _ if is_pulled && self.lookup.is_none() => {
-                Some(format!("does not pull {line}, because the client has asked no registry"))
-            }
-            Choice::Built(_) if is_pulled => Some(format!(
+            _ if is_pulled && self.lookup.is_none() => Some(Missed(format!(
+                "does not pull {line}, because the client has asked no registry"
+            ))),
+            Choice::Built(_) if is_pulled => Some(Missed(format!(
                 "does not pull {line}, because no registry offers it; it runs the image of a \
                  manager"
-            )),
-            Choice::Known(_) if let Some(cause) = origin_error => Some(format!(
+            ))),
+            Choice::Known(_) if let Some(cause) = origin_error => Some(Missed(format!(
                 "keeps its image, because the registry does not tell whether the {line} on a \
                  manager is a build: {cause}"
-            )),
+            ))),
             Choice::Known(_) | Choice::FirstPull(_) if has_unusable_build && digest.is_some() => {
-                Some(format!(
+                Some(Missed(format!(
                     "unlike in Compose, it does not run the build of {line} on a manager, because \
                      the name has a registry; push it, and deploy with --pull"
-                ))
+                )))
             }
-            Choice::Known(_) if has_tag_moved && digest.is_some() => Some(format!(
+            Choice::Known(_) if has_tag_moved && digest.is_some() => Some(Offered(format!(
                 "keeps its image, although {line} now names another one; --pull deploys that"
-            )),
-            Choice::OnManager(_) if has_tag_moved => Some(format!(
+            ))),
+            Choice::OnManager(_) if has_tag_moved => Some(Offered(format!(
                 "gets {line} as a manager has pulled it; --pull deploys the image of the registry"
-            )),
+            ))),
             // Compose's engine would still have the image after `down`.
             Choice::FirstPull(_) if DataClaim::of_spec(spec).any(DataClaim::has_home) => {
-                Some(format!(
+                Some(Missed(format!(
                     "gets the registry's present {line}; if its volumes have data of an older \
                      version, name that version in the file"
-                ))
+                )))
             }
             _ => None,
         }
@@ -337,24 +343,20 @@ impl Tag {
 }
 
 impl Choice<'_> {
-    /// Says why a deployed service changes its image.
+    /// Says why a deployed service gets another image under the same tag.
     fn explain(self) -> &'static str {
         match self {
             Self::Pulled(_) => "it was pulled",
             Self::Built(_) => "the tag names another build",
             Self::Known(_) | Self::OnManager(_) | Self::FirstPull(_) | Self::Unpinned => {
-                "the file names another one"
+                CHANGED_BY_FILE
             }
         }
     }
 }
 
 fn explain_own_image(spec: &ServiceSpec) -> &'static str {
-    if spec.labels.contains_key(BUILT_LABEL) {
-        "it was built anew"
-    } else {
-        "the file names another one"
-    }
+    if spec.labels.contains_key(BUILT_LABEL) { "it was built anew" } else { CHANGED_BY_FILE }
 }
 
 /// The images that a stack has, and those in its history.
@@ -442,18 +444,28 @@ fn find_image_time(state: &State, stack: &str, service: &Service) -> Timestamp {
     service.created_at
 }
 
-fn describe_change(old: &ServiceSpec, new: &ServiceSpec, reason: &str) -> Option<String> {
-    let parse = |spec| Some(ImageReference::parse(image_of(spec)).ok()?.with_default_tag());
-    if parse(old) == parse(new) {
+/// `same_tag_reason` explains the change if the tag stays.
+fn describe_change(old: &ServiceSpec, new: &ServiceSpec, same_tag_reason: &str) -> Option<String> {
+    let new_image = parse_image(new);
+    if parse_image(old) == new_image {
         return None;
     }
 
+    let keeps_tag =
+        new_image.is_some_and(|image| has_tag(old, &ImageReference { digest: None, ..image }));
+    // The client chooses the tag of a build.
+    let is_rebuilt = old.labels.contains_key(BUILT_LABEL) && new.labels.contains_key(BUILT_LABEL);
+    let reason = if keeps_tag || is_rebuilt { same_tag_reason } else { CHANGED_BY_FILE };
+
     Some(format!(
-        "service {}: the image changes from {} to {}, because {reason}",
-        new.name,
+        "the image changes from {} to {}, because {reason}",
         abbreviate(image_of(old)),
         abbreviate(image_of(new))
     ))
+}
+
+fn parse_image(spec: &ServiceSpec) -> Option<ImageReference> {
+    Some(ImageReference::parse(image_of(spec)).ok()?.with_default_tag())
 }
 
 fn abbreviate(image: &str) -> String {

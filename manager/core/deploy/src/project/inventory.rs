@@ -20,7 +20,10 @@ use swarm_types::{
     access::stack_of,
     anonymous_volumes::{AnonymousOwner, VolumesByTarget, anonymous_label},
     claims::{Storage, is_bind_path},
-    deploy::{ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec, SurveyRequest},
+    deploy::{
+        COMPOSE_LABEL, ComposeMount, ComposeProject, NodeSurvey, SourceContent, StackSpec,
+        SurveyRequest,
+    },
     sidecar::primary_name,
 };
 
@@ -410,6 +413,12 @@ impl<'a> Inventory<'a> {
     /// any other service.
     pub(super) fn deployed_host(&self, service: &ServiceSpec) -> Option<NodeId> {
         if self.host_uses.ties(service) { self.deployed_host } else { None }
+    }
+
+    /// Returns the spec of a service that was deployed with `--compose`. The operator has seen the
+    /// notes about it.
+    pub(super) fn project_spec(&self, name: &str) -> Option<&'a ServiceSpec> {
+        self.deployed.get(name).copied().filter(|old| old.labels.contains_key(COMPOSE_LABEL))
     }
 
     /// Whether the file leaves the uses of the host as the deployed service has them.

@@ -8,6 +8,7 @@
 //! volume of each mount, `files` turns project files into configs, and `homes` chooses the nodes.
 //! `host_uses` lists what else means "this host". `writers` finds a container that still writes.
 //! `containers` keeps the files and the anonymous volumes of the containers.
+//! `differences` says what still differs from Compose.
 //! `taken_volumes` keeps a second stack from writing what the first has taken from Compose.
 //! `new_writers` applies `writers` to a rollback or an update.
 //! Beforehand, `images` chooses the digests, and `route_ports` the ports of the routes.
@@ -23,6 +24,7 @@
 
 mod addresses;
 mod containers;
+mod differences;
 mod files;
 mod homes;
 mod host_uses;
@@ -45,17 +47,15 @@ pub use route_ports::{
 };
 pub use taken_volumes::{VolumeTaken, check_volumes_not_taken, check_volumes_still_free};
 
-use host_uses::is_engine_socket;
 use inventory::Inventory;
-use mounts::{creates_source, mounts_of, source_of, stack_mounts};
+use mounts::{mounts_of, source_of};
 use std::collections::BTreeSet;
 use swarm_access::View;
 use swarm_types::{
-    Mount, ServiceSpec,
-    access::API_LABEL,
+    ServiceSpec,
     autoscale::AUTOSCALE_LABEL,
-    claims::{DataClaim, Storage},
-    deploy::{COMPOSE_LABEL, ComposeProject, StackSpec},
+    claims::DataClaim,
+    deploy::{COMPOSE_LABEL, StackSpec},
     members::{MemberSettings, UNHEALTHY_LABEL},
     sidecar::primary_name,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
@@ -89,30 +89,10 @@ pub fn plan_project(
     containers::take_over_containers(&inventory, spec, &mut plan);
 
     for service in &spec.services {
-        plan.notes.extend(addresses::describe_addresses(&view.state, &service.spec));
+        plan.warnings.extend(addresses::describe_addresses(&view.state, &service.spec));
     }
-    for (service, mount) in stack_mounts(spec) {
-        plan.notes.extend(describe_difference(service, mount));
-    }
-    plan.notes.extend(describe_restarts(&project, spec));
-    plan.notes.extend(containers::describe_losses(&inventory, spec));
+    differences::describe_differences(&inventory, spec, &mut plan);
     plan
-}
-
-fn describe_restarts(project: &ComposeProject, stack: &StackSpec) -> Option<String> {
-    let specs = stack
-        .services
-        .iter()
-        .map(|service| &service.spec)
-        .filter(|spec| !spec.mode.is_job() && project.without_restart.contains(&spec.name));
-    let names = Vec::from_iter(specs.map(|spec| spec.name.as_str())).join(", ");
-    if names.is_empty() {
-        return None;
-    }
-
-    Some(format!(
-        "{names}: unlike in Compose, a failed task restarts; `restart: \"no\"` prevents that"
-    ))
 }
 
 /// Compose stops no container because of its health check. Any image may bring a check, but that
@@ -127,30 +107,6 @@ fn keep_unhealthy_tasks(stack: &mut StackSpec) {
             spec.labels.entry(UNHEALTHY_LABEL.to_owned()).or_insert_with(|| "keep".to_owned());
         }
     }
-}
-
-/// Says how a mount still differs from that of Compose.
-fn describe_difference(service: &ServiceSpec, mount: &Mount) -> Option<String> {
-    let Mount { source, target, .. } = mount;
-    let may_be_runtime_folder = (source.starts_with("/run/") || source.starts_with("/var/run/"))
-        && !source.ends_with(".sock");
-
-    let difference = match Storage::of(mount) {
-        Some(Storage::Anonymous) if containers::loses_anonymous_volumes(service) => format!(
-            "the anonymous volume at {target} ends with its task; give it a name to keep its data"
-        ),
-        None if is_engine_socket(mount) => format!(
-            "unlike in Compose, {source} shows only the containers of one node, and the project \
-             may run on several; the label {API_LABEL} gives a task the services and tasks of its \
-             stack, and a manager's /run/swarm/cluster.sock has the containers of all nodes"
-        ),
-        None if may_be_runtime_folder && !creates_source(mount) => {
-            format!("the bind {source} is created only with `create_host_path: true`")
-        }
-        _ => return None,
-    };
-
-    Some(format!("service {}: {difference}", service.name))
 }
 
 /// The labels of the file win.

@@ -1,5 +1,6 @@
 //! Collects what the steps of the planning tell the operator and the state.
 
+use crate::Remarks;
 use std::collections::BTreeMap;
 use swarm_specs::has_current_spec;
 use swarm_state::{Change, State};
@@ -10,8 +11,12 @@ pub struct ProjectPlan {
     /// Records the volumes that the nodes have reported, because a later search skips a node that
     /// has failed meanwhile.
     pub changes: Vec<Change>,
-    /// Says what each bind becomes.
-    pub notes: Vec<String>,
+    /// What becomes true with this deployment, such as the node of a bind. A note does not repeat
+    /// what holds for the deployed stack.
+    pub notes: Remarks,
+    /// What may differ from the operator's intent, such as data that no task mounts. Each plan has
+    /// a warning while its cause lasts.
+    pub warnings: Remarks,
     pub errors: Vec<String>,
     /// An error that leaves the rest of the plan valid, so the operator can read that before the
     /// downtime.

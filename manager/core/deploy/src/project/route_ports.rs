@@ -6,7 +6,7 @@
 //! A single update reads no file, so it cannot choose the port anew. [`InheritedPort`] keeps it from
 //! combining the port of one image with another image that lacks it.
 
-use super::images::image_of;
+use super::{ProjectPlan, images::image_of};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_types::{
@@ -29,18 +29,16 @@ pub fn list_routed_images(stack: &StackSpec) -> BTreeMap<&str, &ServiceSpec> {
         .collect()
 }
 
-/// Returns the notes for the plan. Admission refuses a route that stays without a port, unless the
-/// proxy is off.
-pub fn add_route_ports(view: &View, stack: &mut StackSpec, exposed: &ExposedPorts) -> Vec<String> {
-    let Some(project) = &stack.project else { return Vec::new() };
+/// Admission refuses a route that stays without a port, unless the proxy is off.
+pub fn add_route_ports(view: &View, stack: &mut StackSpec, exposed: &ExposedPorts) -> ProjectPlan {
+    let mut plan = ProjectPlan::default();
+    let Some(project) = &stack.project else { return plan };
 
-    let mut notes = Vec::new();
     for spec in stack.services.iter_mut().map(|service| &mut service.spec) {
         let Some(labels) = port_labels(project, spec) else { continue };
         let Some(label) = labels.first() else { continue };
 
-        let (port, note) = choose_port(view, spec, label, exposed);
-        notes.extend(note.map(|note| format!("service {}: {note}", spec.name)));
+        let port = choose_port(view, spec, label, exposed, &mut plan);
         let Some(port) = port else { continue };
 
         let is_of_file = read_port(spec, label) == Some(port);
@@ -49,7 +47,7 @@ pub fn add_route_ports(view: &View, stack: &mut StackSpec, exposed: &ExposedPort
         }
         spec.labels.extend(labels.iter().map(|label| (label.clone(), port.to_string())));
     }
-    notes
+    plan
 }
 
 fn port_labels<'a>(
@@ -64,32 +62,40 @@ fn choose_port(
     spec: &ServiceSpec,
     label: &str,
     exposed: &ExposedPorts,
-) -> (Option<u16>, Option<String>) {
+    plan: &mut ProjectPlan,
+) -> Option<u16> {
     let of_file = read_port(spec, label);
     let advice = format!("the label {label} sets the port");
 
+    // Admission has not yet checked the name, which may be that of another stack's service.
+    let deployed = view
+        .state
+        .service_named(&spec.name)
+        .filter(|service| view.shows_service(service))
+        .map(|service| &*service.current.spec);
+
     let reason = match exposed.get(image_of(spec)) {
         Some(Ok(of_image)) => {
-            let port = of_image.iter().copied().chain(of_file).min();
-            let note = match port {
-                None => Some(format!("its image exposes no TCP port for the route; {advice}")),
-                Some(_) if port == of_file => None,
-                Some(port) => Some(format!(
-                    "the route leads to port {port}, the lowest that the image exposes"
-                )),
+            let Some(port) = of_image.iter().copied().chain(of_file).min() else {
+                let warning = format!("its image exposes no TCP port for the route; {advice}");
+                plan.warnings.push_for(&spec.name, warning);
+                return None;
             };
-            return (port, note);
+
+            let old_port = deployed.and_then(|old| read_port(old, label));
+            if of_file != Some(port) && old_port != Some(port) {
+                let note =
+                    format!("the route leads to port {port}, the lowest that the image exposes");
+                plan.notes.push_for(&spec.name, note);
+            }
+            return Some(port);
         }
         Some(Err(reason)) => reason.as_str(),
         None => "the image has just changed",
     };
 
     // A registry that fails must not move the route of an unchanged image.
-    // Admission has not yet checked the name, which may be that of another stack's service.
-    let deployed = view.state.service_named(&spec.name);
     let of_deployed = deployed
-        .filter(|service| view.shows_service(service))
-        .map(|service| &*service.current.spec)
         .filter(|old| image_of(old) == image_of(spec))
         .and_then(|old| read_port(old, label));
 
@@ -98,9 +104,10 @@ fn choose_port(
         Some(port) => format!("leads to port {port}"),
         None => "has no port".to_owned(),
     };
-    let note =
+    let warning =
         format!("the route {effect}, and the image's ports are unknown ({reason}); {advice}");
-    (port, Some(note))
+    plan.warnings.push_for(&spec.name, warning);
+    port
 }
 
 fn read_port(spec: &ServiceSpec, label: &str) -> Option<u16> {

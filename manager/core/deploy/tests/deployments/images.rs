@@ -1,6 +1,7 @@
 //! Tests which digest the tag of a Compose project gets, and which port its route. An image such as
 //! `pg:1@a` has a digest of 64 times `a`.
 
+use crate::project::list_remarks;
 use crate::world::{World, parse};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -58,7 +59,8 @@ fn plan(world: &World, file: &str, facts: &str) -> (String, String) {
     });
     let images =
         if plan.errors.is_empty() { Vec::from_iter(images).join(" ") } else { "error".into() };
-    (images, [plan.errors, plan.notes].concat().join("\n"))
+    let remarks = list_remarks(&plan);
+    (images, [plan.errors, remarks].concat().join("\n"))
 }
 
 fn stack_of(file: &str, project: Value) -> StackSpec {
@@ -107,6 +109,15 @@ fn an_unchanged_line_keeps_its_digest_until_a_pull_or_a_build() {
         ("registry:a built", "pg:1@a", "does not run the build"),
     ] {
         expect(&world, "db=pg:1", facts, image, note);
+    }
+}
+
+#[test]
+fn another_tag_is_a_change_of_the_file_wherever_its_image_comes_from() {
+    let world = World::deployed(&expand("db=pg:0@a"));
+
+    for facts in ["built:c", "pulled:c", "registry:c", "registry:c --pull"] {
+        expect(&world, "db=pg:1", facts, "pg:1@c", "because the file names another one");
     }
 }
 
@@ -200,10 +211,25 @@ fn a_route_gets_the_lowest_port_of_the_file_and_the_image() {
         let exposed =
             ExposedPorts::from([("1".to_owned(), ports.ok_or_else(|| "down".to_owned()))]);
 
-        let notes = add_route_ports(&World::new().view(), &mut stack, &exposed).concat();
+        let notes =
+            list_remarks(&add_route_ports(&World::new().view(), &mut stack, &exposed)).concat();
 
         assert_eq!(stack.services[0].spec.labels.get(PORT_LABEL).map(String::as_str), expected);
         assert!(notes.contains(note) && notes.is_empty() == note.is_empty(), "{notes}");
+    }
+}
+
+#[test]
+fn the_port_of_a_route_has_a_note_only_if_it_changes() {
+    let world = World::deployed("web=1 port-label");
+
+    for (port, note_count) in [(81, 0), (82, 1)] {
+        let mut stack = stack_of("web=1", json!({"DetectedPortLabels": {"web": [PORT_LABEL]}}));
+        let exposed = ExposedPorts::from([("1".to_owned(), Ok([port].into()))]);
+
+        let plan = add_route_ports(&world.view(), &mut stack, &exposed);
+
+        assert_eq!(list_remarks(&plan).len(), note_count, "{plan:?}");
     }
 }
 
@@ -217,7 +243,7 @@ fn a_failing_registry_keeps_the_port_only_of_a_service_that_the_client_sees() {
     for (view, note) in [(world.view(), "leads to port 81"), (outsider, "has no port")] {
         let mut stack = stack_of("web=1", json!({"DetectedPortLabels": {"web": [PORT_LABEL]}}));
 
-        let notes = add_route_ports(&view, &mut stack, &exposed).concat();
+        let notes = list_remarks(&add_route_ports(&view, &mut stack, &exposed)).concat();
 
         assert!(notes.contains(note), "{notes}");
     }

@@ -1,6 +1,7 @@
 //! Tests what the mounts of a Compose project become. The stack is `shop`, and the project is `app`
 //! in `/app`.
 
+mod remarks;
 mod this_host;
 
 use serde_json::json;
@@ -20,6 +21,10 @@ struct Fixture {
 
 fn node(number: u8) -> NodeId {
     NodeId::from_random([number; 16])
+}
+
+pub(crate) fn list_remarks(plan: &ProjectPlan) -> Vec<String> {
+    [plan.notes.to_lines(), plan.warnings.to_lines()].concat()
 }
 
 impl Fixture {
@@ -125,8 +130,9 @@ impl Fixture {
         let mut stack = self.parse(host, file);
         let plan = plan_project(&self.view, "shop", &mut stack, &self.surveys);
         let errors = Vec::from_iter(plan.errors.iter().chain(&plan.running_writer).cloned());
+        let remarks = list_remarks(&plan);
         let (lines, text) =
-            part.strip_prefix("error ").map_or((&plan.notes, part), |text| (&errors, text));
+            part.strip_prefix("error ").map_or((&remarks, part), |text| (&errors, text));
         assert!(
             lines.join("\n").contains(text) && errors.is_empty() == (text == part),
             "{file} from {host}: {plan:#?}"
@@ -205,7 +211,7 @@ fn an_unchanged_file_changes_no_spec_after_a_restore() {
     fixture.apply(vec![Change::create(Object::Cluster(Arc::new(cluster)))]);
     fixture.survey(2).sources.insert("/srv".into(), SourceContent::Filled);
 
-    assert_eq!(fixture.expect(LAPTOP, "/srv", "on node n2"), first);
+    assert_eq!(fixture.expect(LAPTOP, "/srv", ""), first);
 }
 
 #[test]
@@ -229,7 +235,7 @@ fn the_containers_of_compose_lead_to_their_data() {
         let first = fixture.expect(LAPTOP, file, "on node n3");
         fixture.store(&first);
         fixture.survey(3).mounts.clear();
-        assert_eq!(fixture.expect(LAPTOP, file, source), first);
+        assert_eq!(fixture.expect(LAPTOP, file, ""), first);
     }
 }
 
@@ -410,7 +416,8 @@ fn a_container_may_write_beside_a_reader_or_with_consent() {
     fixture.expect("n2", "/srv", "on node n2");
     let deployed = Fixture::with_data(&[(3, "/srv")]).expect(LAPTOP, "/srv", "");
     fixture.store(&deployed);
-    fixture.expect(LAPTOP, "/srv", "on node n3");
+    let again = fixture.expect(LAPTOP, "/srv", "");
+    assert!(format!("{again:?}").contains(&format!("node.id=={}", node(3))), "{again:?}");
 }
 
 #[test]
@@ -645,7 +652,8 @@ fn the_plan_names_what_differs_from_compose() {
         serde_json::from_value(mounts).unwrap();
     stack.project.as_mut().unwrap().without_restart.insert("shop_s0".into());
     stack.services[0].spec.labels.insert(anonymous_volumes::ANONYMOUS_LABEL.into(), "task".into());
-    let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.concat();
+    let notes =
+        plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.to_lines().concat();
     assert!(notes.contains("shop_s0: unlike in Compose, a failed task restarts"), "{notes}");
     assert!(notes.contains("loses the files outside its volumes"), "{notes}");
     assert!(
@@ -669,11 +677,11 @@ fn the_plan_names_each_service_whose_task_can_end() {
         service.spec.task_template.restart_policy = serde_json::from_value(policy).unwrap();
     }
 
-    let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes;
+    let notes = plan_project(&fixture.view, "shop", &mut stack, &fixture.surveys).notes.to_lines();
 
     for expected in [
-        "shop_s0, shop_s1, shop_s2: unlike in Compose, a task that has ended",
-        "shop_s2: unlike in Compose, a reboot neither needs a restart attempt",
+        "services shop_s0, shop_s1, shop_s2: unlike in Compose, a task that has ended",
+        "service shop_s2: unlike in Compose, a reboot neither needs a restart attempt",
     ] {
         assert!(notes.iter().any(|note| note.starts_with(expected)), "{notes:?}");
     }

@@ -118,13 +118,13 @@ pub(super) fn choose_homes(
 ) {
     let file = spec.clone();
     let groups = find_groups(inventory, &file);
-    plan.notes.extend(describe_spread(inventory));
+    describe_spread(inventory, &mut plan.notes);
 
     let mut options = Vec::new();
     for group in &groups {
         match group.find_nodes(inventory) {
             Ok(GroupHome::OneOf(nodes)) => options.push(GroupOptions { group, nodes }),
-            Ok(GroupHome::LeftToRecords) => plan.notes.extend(describe_untied(inventory, group)),
+            Ok(GroupHome::LeftToRecords) => describe_untied(inventory, group, &mut plan.notes),
             Err(error) => {
                 let addresses = group.describe_addresses(inventory);
                 plan.errors.push(format!("{}: {addresses}{error}", group.describe()));
@@ -137,9 +137,8 @@ pub(super) fn choose_homes(
         let host = inventory.state.hostname(node);
         for source in group.sources.keys() {
             if is_bind_path(source) {
-                match group.describe_path(inventory, source, node) {
-                    Ok(note) => plan.notes.push(note),
-                    Err(error) => plan.errors.push(error.to_string()),
+                if let Err(error) = group.describe_path(inventory, source, node, plan) {
+                    plan.errors.push(error.to_string());
                 }
             } else if inventory.nodes_with(source, SourceContent::Filled).contains(&node) {
                 reports.entry(node).or_default().push((*source).to_owned());
@@ -155,7 +154,11 @@ pub(super) fn choose_homes(
         }
 
         for name in &group.tmpfs_users {
-            plan.notes.push(format!("service {name}: shares a tmpfs, and stays on node {host}"));
+            let old_node =
+                inventory.project_spec(name).and_then(|old| inventory.deployed_node(old));
+            if old_node != Some(node) {
+                plan.notes.push_for(name, format!("shares a tmpfs, and stays on node {host}"));
+            }
         }
 
         // A volume has a record that names its node. All else needs a constraint.
@@ -527,25 +530,30 @@ impl DataGroup<'_> {
         inventory: &Inventory<'_>,
         source: &str,
         node: NodeId,
-    ) -> Result<String, MissingPath> {
+        plan: &mut ProjectPlan,
+    ) -> Result<(), MissingPath> {
         let host = inventory.state.hostname(node);
         let is_recorded = inventory.recorded_homes(source).contains(&node);
+        let is_bound_there = inventory.is_mounted(source) && self.is_tied_to(inventory, node);
+
+        let path = inventory.project.relative_binds.get(source).map_or(source, |bind| &bind.path);
+        let location = format!("on node {host}, the node of {}", self.describe());
 
         let mounts = || self.services.iter().flat_map(|spec| mounts_of(spec));
-        let effect = if inventory.exists_on(source, node) || inventory.silent.contains_key(&node) {
-            "stays a bind"
+        if inventory.exists_on(source, node) || inventory.silent.contains_key(&node) {
+            if !is_bound_there {
+                plan.notes.push(format!("bind {path}: stays a bind {location}"));
+            }
         } else if is_recorded {
-            "no longer exists"
+            plan.warnings.push(format!("bind {path}: no longer exists {location}"));
         } else if mounts().any(|mount| source_of(mount) == source && creates_source(mount)) {
-            "is created as an empty folder"
+            plan.notes.push(format!("bind {path}: is created as an empty folder {location}"));
         } else if mounts().any(|mount| bound_path(mount) == Some(source)) {
             return Err(MissingPath::Device { path: source.to_owned(), host });
         } else {
             return Err(MissingPath::Bind { path: source.to_owned(), host });
-        };
-
-        let path = inventory.project.relative_binds.get(source).map_or(source, |bind| &bind.path);
-        Ok(format!("bind {path}: {effect} on node {host}, the node of {}", self.describe()))
+        }
+        Ok(())
     }
 }
 

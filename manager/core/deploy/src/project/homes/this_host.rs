@@ -7,6 +7,7 @@
 //! from its data, from its container or from the node of an earlier deployment.
 
 use super::DataGroup;
+use crate::Remarks;
 use crate::project::{
     host_uses::{HostUse, counts_devices, fixed_host_ports},
     inventory::Inventory,
@@ -44,7 +45,7 @@ pub(super) fn choose_nodes<'a>(
     inventory: &Inventory<'_>,
     groups: &[DataGroup<'_>],
     mut options: Vec<GroupOptions<'a>>,
-    notes: &mut Vec<String>,
+    notes: &mut Remarks,
 ) -> Vec<(&'a DataGroup<'a>, NodeId)> {
     let host = choose_host(inventory, groups, &options);
 
@@ -66,7 +67,7 @@ pub(super) fn choose_nodes<'a>(
     }
 
     if let Some(host) = host {
-        notes.extend(describe_host(inventory, &chosen, host));
+        describe_host(inventory, &chosen, host, notes);
     }
     chosen
 }
@@ -154,9 +155,9 @@ fn describe_host(
     inventory: &Inventory<'_>,
     chosen: &[(&DataGroup<'_>, NodeId)],
     host: NodeId,
-) -> Vec<String> {
+    notes: &mut Remarks,
+) {
     let state = inventory.state;
-    let mut notes = Vec::new();
 
     for &(group, node) in chosen.iter().filter(|(group, _)| group.means_host()) {
         let name = state.hostname(node);
@@ -168,20 +169,23 @@ fn describe_host(
             ""
         };
 
+        let mut has_new_tie = false;
         for spec in group.services.iter().filter(|spec| group.host_users.contains(&spec.name)) {
             let former = match inventory.deployed_node(spec) {
                 Some(old) if old != node => format!(" instead of node {}", state.hostname(old)),
+                Some(_) if inventory.keeps_host_uses(spec) => continue,
                 _ => String::new(),
             };
-            notes.push(format!(
-                "service {}: \"this host\" is node {name}{former}, for {}; its tasks wait while \
-                 that node is down or drained{advice}",
-                spec.name,
+            let text = format!(
+                "\"this host\" is node {name}{former}, for {}; its tasks wait while that node is \
+                 down or drained{advice}",
                 list_uses(inventory.host_uses.tying(spec))
-            ));
+            );
+            notes.push_for(&spec.name, text);
+            has_new_tie = true;
         }
 
-        if node != host {
+        if has_new_tie && node != host {
             notes.push(format!(
                 "{}: unlike in Compose, \"this host\" is node {name}, but node {} for other \
                  services, because {}",
@@ -191,8 +195,6 @@ fn describe_host(
             ));
         }
     }
-
-    notes
 }
 
 fn explain_other_node(
@@ -221,29 +223,37 @@ fn explain_other_node(
 }
 
 /// Names the services of a group that uses the host, and that gets no node.
-pub(super) fn describe_untied(inventory: &Inventory<'_>, group: &DataGroup<'_>) -> Vec<String> {
+pub(super) fn describe_untied(
+    inventory: &Inventory<'_>,
+    group: &DataGroup<'_>,
+    notes: &mut Remarks,
+) {
     let reason = "no single node has its containers and volumes, and satisfies its constraints";
-    let users = group.services.iter().filter(|spec| group.host_users.contains(&spec.name));
-    users
-        .map(|spec| describe_own_nodes(&spec.name, inventory.host_uses.tying(spec), reason))
-        .collect()
+    for spec in group.services.iter().filter(|spec| group.host_users.contains(&spec.name)) {
+        if !has_own_nodes(inventory, &spec.name) {
+            notes.push_for(&spec.name, describe_own_nodes(inventory.host_uses.tying(spec), reason));
+        }
+    }
 }
 
-pub(super) fn describe_spread(inventory: &Inventory<'_>) -> Vec<String> {
-    let services = inventory.host_uses.spread.iter();
-    services
-        .map(|(name, (reason, uses))| describe_own_nodes(name, uses.iter(), &reason.to_string()))
-        .collect()
+pub(super) fn describe_spread(inventory: &Inventory<'_>, notes: &mut Remarks) {
+    for (name, (reason, uses)) in &inventory.host_uses.spread {
+        if !has_own_nodes(inventory, name) {
+            notes.push_for(name, describe_own_nodes(uses.iter(), &reason.to_string()));
+        }
+    }
 }
 
-fn describe_own_nodes<'a>(
-    service: &str,
-    uses: impl Iterator<Item = &'a HostUse>,
-    reason: &str,
-) -> String {
+/// Whether the deployed tasks already use the node on which each of them runs.
+fn has_own_nodes(inventory: &Inventory<'_>, service: &str) -> bool {
+    inventory
+        .project_spec(service)
+        .is_some_and(|old| inventory.keeps_host_uses(old) && inventory.deployed_node(old).is_none())
+}
+
+fn describe_own_nodes<'a>(uses: impl Iterator<Item = &'a HostUse>, reason: &str) -> String {
     format!(
-        "service {service}: unlike in Compose, \"this host\" is the node of each task, for {}, \
-         because {reason}",
+        "unlike in Compose, \"this host\" is the node of each task, for {}, because {reason}",
         list_uses(uses)
     )
 }

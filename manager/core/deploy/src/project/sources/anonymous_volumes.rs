@@ -70,8 +70,10 @@ pub(super) fn keep_anonymous_volumes(
             target: target.to_owned(),
             ..Mount::default()
         });
-        plan.notes
-            .push(format!("service {name}: {target} uses the existing anonymous volume {source}"));
+        if !inventory.is_mounted(source) {
+            plan.notes
+                .push_for(name, format!("{target} uses the existing anonymous volume {source}"));
+        }
     }
 }
 

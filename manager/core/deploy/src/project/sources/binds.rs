@@ -6,6 +6,7 @@
 
 use super::file_source::{ExistingData, FileSource, SourceError, replace_source};
 use crate::project::{
+    ProjectPlan,
     files::{TravelObstacle, config_name, replace_with_configs},
     mounts::{creates_source, mounts_of, object_name, source_of},
 };
@@ -77,16 +78,18 @@ impl<'a> FileSource<'a> {
         bind: &RelativeBind,
         spec: &mut StackSpec,
         volume_paths: &mut Vec<&'a str>,
-        notes: &mut Vec<String>,
+        plan: &mut ProjectPlan,
     ) -> Result<(), SourceError> {
         let stack = self.inventory.stack;
-        let mut note = |text: String| notes.push(format!("bind {}: {text}", bind.path));
+        let subject = format!("bind {}", bind.path);
 
         let chosen = match self.choose_bind(bind)? {
             BindSource::Configs => {
                 replace_with_configs(stack, spec, self.name, bind)
                     .map_err(SourceError::CannotTravel)?;
-                note(self.describe_configs(bind));
+                if !self.has_travelled(bind) {
+                    plan.notes.push(format!("{subject}: {}", self.describe_configs(bind)));
+                }
                 return Ok(());
             }
             BindSource::Folder => self.name.to_owned(),
@@ -101,7 +104,9 @@ impl<'a> FileSource<'a> {
             }
 
             if chosen != self.name {
-                note(format!("uses the existing path {chosen}, and not the files of this folder"));
+                plan.warnings.push(format!(
+                    "{subject}: uses the existing path {chosen}, and not the files of this folder"
+                ));
             }
             return Ok(());
         }
@@ -114,9 +119,12 @@ impl<'a> FileSource<'a> {
         }
         volume_paths.push(self.name);
 
-        let warning =
-            if is_filled(bind) { ", which exists, without the files of this folder" } else { "" };
-        note(format!("becomes the volume {chosen}{warning}"));
+        let effect = format!("{subject}: becomes the volume {chosen}");
+        if is_filled(bind) {
+            plan.warnings.push(format!("{effect}, which exists, without the files of this folder"));
+        } else if !self.inventory.is_mounted(&chosen) {
+            plan.notes.push(effect);
+        }
         Ok(())
     }
 

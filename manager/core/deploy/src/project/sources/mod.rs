@@ -29,7 +29,7 @@ pub(super) fn choose_sources(
     for key in &project.volume_keys {
         let name = format!("{stack}_{key}");
         let Some(source) = FileSource::find(inventory, &file, &name) else { continue };
-        match source.choose_volume(key, &mut plan.notes) {
+        match source.choose_volume(key, plan) {
             Ok(chosen) => replace_source(stack, spec, &name, &chosen),
             Err(error) => plan.errors.push(format!("volume {key}: {error}")),
         }
@@ -38,7 +38,7 @@ pub(super) fn choose_sources(
     let mut volume_paths = Vec::new();
     for (name, bind) in &project.relative_binds {
         let Some(source) = FileSource::find(inventory, &file, name) else { continue };
-        if let Err(error) = source.replace_bind(bind, spec, &mut volume_paths, &mut plan.notes) {
+        if let Err(error) = source.replace_bind(bind, spec, &mut volume_paths, plan) {
             plan.errors.push(format!("bind {}: {error}", bind.path));
         }
     }
@@ -47,5 +47,5 @@ pub(super) fn choose_sources(
         keep_anonymous_volumes(inventory, &mut service.spec, plan);
     }
 
-    plan.notes.extend(describe_unmounted_data(inventory, &file, spec));
+    plan.warnings.extend(describe_unmounted_data(inventory, &file, spec));
 }

@@ -4,7 +4,7 @@
 //! volume when the operator later deploys from a folder with another name.
 
 use super::file_source::{ExistingData, FileSource, SourceError};
-use crate::project::taken_volumes::list_takers;
+use crate::project::{ProjectPlan, taken_volumes::list_takers};
 use swarm_types::claims::is_bind_path;
 
 impl<'a> FileSource<'a> {
@@ -12,7 +12,7 @@ impl<'a> FileSource<'a> {
     pub(super) fn choose_volume(
         &self,
         key: &str,
-        notes: &mut Vec<String>,
+        plan: &mut ProjectPlan,
     ) -> Result<String, SourceError> {
         let inventory = self.inventory;
         let suffix = format!("_{key}");
@@ -65,9 +65,11 @@ impl<'a> FileSource<'a> {
 
         let has_project_name = !inventory.project.name.is_empty();
         if chosen != self.name {
-            notes.push(format!("volume {key}: uses the existing volume {chosen}"));
+            if !inventory.is_mounted(chosen) {
+                plan.notes.push(format!("volume {key}: uses the existing volume {chosen}"));
+            }
         } else if !is_deployed && has_project_name && !inventory.may_read(&of_compose) {
-            notes.push(format!(
+            plan.warnings.push(format!(
                 "volume {key}: no node was searched for Compose's volume {of_compose}; if it \
                  exists, an admin first runs `swarm stack grant {} --volume {of_compose}`",
                 inventory.stack
@@ -77,14 +79,14 @@ impl<'a> FileSource<'a> {
         let leaves_compose_data =
             !is_deployed && chosen != of_compose && inventory.has_data(&of_compose);
         if leaves_compose_data && inventory.is_of_other_stack(&of_compose) {
-            notes.push(format!(
+            plan.warnings.push(format!(
                 "volume {key}: does not use {of_compose}, which another stack has taken; \
                  `name` selects that one"
             ));
         }
 
         for name in existing.iter().filter(|name| **name != chosen) {
-            notes.push(format!(
+            plan.warnings.push(format!(
                 "volume {key}: stays {chosen}, although {name} has data too; \
                  `name` selects that one"
             ));

@@ -45,7 +45,12 @@ impl Fixture {
             (1..=3).find(tied).unwrap_or(0)
         });
         let nodes = nodes.collect();
-        Outcome { stack, nodes, notes: plan.notes.join("\n"), errors: plan.errors.join("\n") }
+        Outcome {
+            stack,
+            nodes,
+            notes: list_remarks(&plan).join("\n"),
+            errors: plan.errors.join("\n"),
+        }
     }
 
     fn patch(&self, host: &str, services: &[(&str, Value)]) -> StackSpec {
@@ -238,7 +243,7 @@ fn an_older_stack_keeps_its_containers_on_their_nodes() {
         "{}",
         unchanged.notes
     );
-    assert!(unchanged.notes.contains("is the node of each task, for /proc"), "{}", unchanged.notes);
+    assert!(!unchanged.notes.contains("for /proc"), "{}", unchanged.notes);
     assert_eq!(changed.nodes, [2, 2, 0]);
 }
 
@@ -253,7 +258,8 @@ fn a_tie_follows_a_volume_and_prevents_no_move() {
     let before_move = fixture.plan("n1", &[("data", with(port("127.0.0.1:5432"), &constraint))]);
 
     assert_eq!([first.nodes, again.nodes, before_move.nodes], [[3], [3], [0]]);
-    assert!(again.notes.contains("its volumes move only after"), "{}", again.notes);
+    assert!(first.notes.contains("its volumes move only after"), "{}", first.notes);
+    assert_eq!(again.notes, "");
     assert!(before_move.errors.is_empty() && before_move.notes.contains("no single node"));
 }
 
