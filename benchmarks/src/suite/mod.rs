@@ -15,6 +15,7 @@ mod place;
 mod proxy;
 mod ps;
 mod services;
+mod traffic;
 mod volume;
 mod volume_backup;
 mod web;

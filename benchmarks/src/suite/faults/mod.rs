@@ -6,4 +6,3 @@ pub(super) mod host_gone;
 pub(super) mod outage;
 pub(super) mod power_cut;
 pub(super) mod soak;
-mod traffic;

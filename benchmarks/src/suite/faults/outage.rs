@@ -4,10 +4,10 @@
 //! A baseline has hosts of its own. Both builds then get each fault in turn, and share the long
 //! wait for late failures.
 
-use super::traffic::{
+use crate::benchmark::{Benchmark, Options, median, ratios, seconds, summarize};
+use crate::suite::traffic::{
     self, Client, DEADLINE, Probe, ProbeResult, REPLICAS, RESPONSE_TIMEOUT, TIMEOUT,
 };
-use crate::benchmark::{Benchmark, Options, median, ratios, seconds, summarize};
 use crate::{baseline, queries, report::Measurement};
 use anyhow::{Result, ensure};
 use std::{

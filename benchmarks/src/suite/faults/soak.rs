@@ -1,9 +1,9 @@
 //! Checks that no node avoids a healthy host while all cores are busy. Each host carries requests
 //! through the VIP and through the mesh.
 
-use super::traffic::{self, Client, Probe, ProbeResult, RESPONSE_TIMEOUT};
 use crate::benchmark::{Benchmark, Options};
 use crate::report::Measurement;
+use crate::suite::traffic::{self, Client, Probe, ProbeResult, RESPONSE_TIMEOUT};
 use anyhow::{Context, Result, ensure};
 use std::{
     iter, thread,
