@@ -2,8 +2,8 @@
 # Builds release binaries and runs the benchmarks against Docker Swarm, Nomad and etcd.
 # usage: bench.sh [ROW]...
 #
-# SWARM_BASELINE_DIR names a folder with the finished programs of another build. The rows outage, failover, idle, curve, distance and
-# proxy then measure both builds in turn.
+# SWARM_BASELINE_DIR names a folder with the finished programs of another build. The rows outage, failover, host-gone, create, rolling,
+# idle, curve, distance and proxy then measure both builds in turn.
 # MINUTES and BUSY_LOOPS set the duration and the load of the soak.
 set -eu
 

@@ -56,6 +56,7 @@ pub const BENCHMARKS: &[Benchmark] = &[
     place::BENCHMARK,
     services::create::BENCHMARK,
     services::update::BENCHMARK,
+    services::rolling::BENCHMARK,
     services::drain::BENCHMARK,
     services::stack::BENCHMARK,
     networks::network::BENCHMARK,

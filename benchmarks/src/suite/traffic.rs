@@ -30,8 +30,11 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(1);
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(3500);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 const PRINTED_FAILURES_MAX: usize = 10;
-const PORT: u16 = 8080;
-const PUBLISHED_PORT: u16 = 8000;
+pub(super) const PORT: u16 = 8080;
+pub(super) const PUBLISHED_PORT: u16 = 8000;
+const PROXY_PORT: u16 = 80;
+/// Each request names this host, which only the proxy reads.
+pub(super) const ROUTE_HOST: &str = "bench.test";
 /// All clients use these ports in order, so conntrack forgets a port before its next use. Docker's
 /// resolver listens above them.
 const SOURCE_PORTS: Range<u16> = 10_000..32_000;
@@ -106,6 +109,14 @@ impl Client {
         }
     }
 
+    /// A client outside the cluster that uses the proxy of a host, without TLS.
+    pub(super) fn of_route(cluster: &Cluster, number: u8) -> Self {
+        Self {
+            netns: cluster.testbed().outside_netns(),
+            destination: (cluster.host(number).ip(), PROXY_PORT).into(),
+        }
+    }
+
     /// A client in a task of a host that uses the VIP.
     pub(super) fn of_vip(cluster: &Cluster, number: u8) -> Result<Self> {
         let host = cluster.host(number);
@@ -136,14 +147,19 @@ impl Client {
 
     /// Waits until each replica responds and no request fails.
     pub(super) fn wait_for_replicas(&self) -> Result<()> {
+        self.wait_for_tasks(REPLICAS)
+    }
+
+    /// Waits until `count` tasks respond and no request fails.
+    pub(super) fn wait_for_tasks(&self, count: usize) -> Result<()> {
         until("a response from each replica", TIMEOUT, || {
             let results = self.send(
                 Duration::from_millis(5),
-                (0..2 * REPLICAS).map(|_| Probe::from_fresh_port(DEADLINE)),
+                (0..2 * count).map(|_| Probe::from_fresh_port(DEADLINE)),
             )?;
             let tasks =
                 results.into_iter().map(|result| result.task).collect::<Result<BTreeSet<_>>>()?;
-            ensure!(tasks.len() == REPLICAS, "only {tasks:?} respond");
+            ensure!(tasks.len() == count, "only {tasks:?} respond");
             Ok(())
         })
     }
@@ -195,7 +211,8 @@ async fn send_probe(
 
 async fn fetch_hostname(socket: TcpSocket, destination: SocketAddr) -> Result<String> {
     let mut stream = socket.connect(destination).await?;
-    stream.write_all(b"GET /name HTTP/1.0\r\n\r\n").await?;
+    let request = format!("GET /name HTTP/1.0\r\nHost: {ROUTE_HOST}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;
     stream.shutdown().await?;

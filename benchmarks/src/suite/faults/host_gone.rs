@@ -1,8 +1,8 @@
 //! Measures the time from losing a worker's host until all tasks run on other hosts. Both swarms
-//! lose the same host.
+//! lose the same host. A baseline has hosts of its own, and takes its turn afterwards.
 
-use crate::benchmark::{Benchmark, Options, ratio_to_docker, seconds};
-use crate::{docker_swarm, queries, report::Measurement};
+use crate::benchmark::{Benchmark, Options, ratios, seconds};
+use crate::{baseline, docker_swarm, queries, report::Measurement};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use std::{
@@ -24,12 +24,26 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 type Api<'a> = &'a dyn Fn(&Request) -> Result<Response>;
 
 fn run(options: Options) -> Result<Vec<Measurement>> {
-    let cluster = Cluster::formed(1, WORKERS)?;
+    let [killed, silent] = fail_hosts(&Cluster::formed(1, WORKERS)?, !options.quick)?;
+    let [old_killed, old_silent] = match baseline::form(1, WORKERS)? {
+        Some(baseline) => fail_hosts(&baseline, false)?,
+        None => [Vec::new(), Vec::new()],
+    };
+
+    Ok(vec![
+        line("all its processes killed, connections closed", &killed, &old_killed, KILLED_MAX),
+        line("cut off, silent", &silent, &old_silent, SILENT_MAX),
+    ])
+}
+
+/// Returns the times for a killed host and for a silent one. Docker's time follows that of the
+/// cluster.
+fn fail_hosts(cluster: &Cluster, with_docker: bool) -> Result<[Vec<Duration>; 2]> {
     let ours = |request: &Request| cluster.api(1, request);
     let theirs = |request: &Request| cluster.host(1).docker_api(request);
     let mut sides: Vec<Api<'_>> = vec![&ours];
-    if !options.quick {
-        docker_swarm::form(&cluster, 1)?;
+    if with_docker {
+        docker_swarm::form(cluster, 1)?;
         sides.push(&theirs);
     }
     for api in &sides {
@@ -41,12 +55,9 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         api(&Request::post("/services/create", &spec))?.ok()?;
         queries::wait_for_tasks(*api, REPLICAS, TIMEOUT)?;
     }
-    let killed = fail_host(&cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
-    let silent = fail_host(&cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
-    Ok(vec![
-        line("all its processes killed, connections closed", &killed, KILLED_MAX),
-        line("cut off, silent", &silent, SILENT_MAX),
-    ])
+    let killed = fail_host(cluster, &sides, WORKERS + 1, |c, n| c.host(n).kill_all())?;
+    let silent = fail_host(cluster, &sides, WORKERS, |c, n| c.host(n).disconnect())?;
+    Ok([killed, silent])
 }
 
 /// Fails a host and returns how long each swarm takes to run all tasks elsewhere.
@@ -77,13 +88,14 @@ fn fail_host(
     Ok(took.into_iter().flatten().collect())
 }
 
-fn line(label: &str, took: &[Duration], target: Duration) -> Measurement {
+fn line(label: &str, took: &[Duration], old: &[Duration], target: Duration) -> Measurement {
     let theirs = took.get(1).copied();
     Measurement {
         label: label.to_owned(),
         docker: theirs.map(seconds),
+        baseline: old.first().copied().map(seconds),
         ours: seconds(took[0]),
-        ratio: ratio_to_docker(took[0], theirs),
+        ratio: ratios(took[0], &[("Docker", theirs.as_slice()), ("baseline", old)]),
         target: format!("≤ {} s", target.as_secs()),
         reached: Some(took[0] <= target),
         ..Measurement::default()

@@ -1,11 +1,11 @@
 //! Measures the time from creating a service until all its tasks run on three hosts. Compares this
 //! project with Docker Swarm, Nomad and the engines alone.
 //!
-//! Each figure is a median. The four are measured in turn, so that other load affects them equally.
+//! Each figure is a median. All are measured in turn, so that other load affects them equally.
 
 use crate::benchmark::{Benchmark, Options, median, millis, ratios};
 use crate::nomad::{self, Nomad};
-use crate::{docker_swarm, queries, report::Measurement};
+use crate::{baseline, docker_swarm, queries, report::Measurement};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::{
@@ -46,11 +46,13 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         docker_swarm::form(&cluster, 1)?;
     }
     let nomad = if options.quick { None } else { Nomad::form(cluster.testbed(), 1)? };
+    let baseline = baseline::form(1, HOSTS - 1)?;
     let mut lines = Vec::new();
     for count in COUNTS {
         let mut alone = ALONE_CONCURRENCY.map(|_| Vec::new());
         let mut theirs = Vec::new();
         let mut nomad_times = Vec::new();
+        let mut baseline_times = Vec::new();
         let mut ours = Vec::new();
         for _ in 0..if options.quick { ROUNDS_QUICK } else { ROUNDS } {
             nomad_times
@@ -59,6 +61,10 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
                 times.push(engines_alone(&cluster, count, concurrency)?);
             }
             for _ in 0..if count == 10 && !options.quick { PAIRS_WITH_TEN } else { 1 } {
+                if let Some(other) = &baseline {
+                    baseline_times.push(service(count, |request| other.api(1, request), other)?);
+                }
+
                 // The order alternates, because the engines still clean up after the previous
                 // measurement.
                 let is_docker_first = ours.len() % 2 == 0;
@@ -84,7 +90,12 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
         let ratio = ours.as_secs_f64() / alone.as_secs_f64();
         let all_ratios = ratios(
             ours,
-            &[("engines alone", &[alone]), ("Docker", &theirs), ("Nomad", &nomad_times)],
+            &[
+                ("engines alone", &[alone]),
+                ("Docker", &theirs),
+                ("Nomad", &nomad_times),
+                ("baseline", &baseline_times),
+            ],
         );
         let theirs = (!options.quick).then(|| median(&theirs));
         let (target, reached) = match count {
@@ -99,6 +110,7 @@ fn run(options: Options) -> Result<Vec<Measurement>> {
             label: format!("{count} replicas (engines alone: {})", millis(alone)),
             docker: theirs.map(millis),
             nomad: nomad.is_some().then(|| millis(median(&nomad_times))),
+            baseline: baseline.is_some().then(|| millis(median(&baseline_times))),
             ours: millis(ours),
             ratio: all_ratios,
             target,

@@ -8,5 +8,6 @@ pub(super) mod drain;
 pub(super) mod logs;
 pub(super) mod ls;
 pub(super) mod primary;
+pub(super) mod rolling;
 pub(super) mod stack;
 pub(super) mod update;
