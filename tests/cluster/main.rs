@@ -35,6 +35,7 @@ fn list_scenarios() -> Vec<Scenario> {
         one_host::image_sharing::scenarios,
         workloads::scenarios,
         operations::trouble::scenarios,
+        deployments::verdicts::scenarios,
         backups::scenarios,
         data::scenarios,
         databases::scenarios,

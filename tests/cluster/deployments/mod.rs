@@ -4,6 +4,7 @@ mod build;
 mod canary;
 mod order;
 mod revisions;
+pub(crate) mod verdicts;
 mod versions;
 
 use std::fs;

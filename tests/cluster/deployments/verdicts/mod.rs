@@ -1,0 +1,77 @@
+//! Crosses broken programs and files with each way to deploy them. The exit code, `service ls`, the
+//! doctor and the web UI must agree with what a client of the site sees.
+//!
+//! For example, an update makes a server listen on port 80, while its published port leads to 81.
+//! The command does not succeed, and the doctor and the page of the service name both ports.
+//!
+//! `faults` has the rows of the table, `ways` its columns, and `site` compares the reports.
+
+mod faults;
+mod site;
+mod ways;
+
+use std::thread;
+
+use anyhow::{Result, ensure};
+use swarm_testkit::{Cluster, WEB_1, WEB_2};
+use swarm_tests::TIMEOUT;
+use swarm_tests::scenario::{Check, CheckOrder, Scenario};
+use swarm_tests::services::{remove, swarm, swarm_stdout};
+
+use faults::Fault;
+use site::request_page;
+use ways::Way;
+
+const FIRST_PORT: u16 = 9100;
+const LATE_PORT: u16 = 9099;
+
+const CHECKS: &[Check<Cluster>] = &[
+    ("each report agrees with the site", reports_agree_with_the_site),
+    ("an update of servers that listen late drops no request", late_servers_drop_no_request),
+];
+
+pub(crate) fn scenarios() -> Vec<Scenario> {
+    vec![Scenario::new("verdicts", CheckOrder::Independent, || Cluster::formed(1, 1), CHECKS)]
+}
+
+/// The cases mostly wait, so all run at once, each with its own service and port.
+fn reports_agree_with_the_site(cluster: &Cluster) -> Result<()> {
+    let table = Way::ALL.into_iter().flat_map(|way| Fault::ALL.map(|fault| (way, fault)));
+
+    let failures = thread::scope(|scope| {
+        let mut cases = Vec::new();
+        for ((way, fault), port) in table.zip(FIRST_PORT..) {
+            cases.push((way, fault, scope.spawn(move || way.check(cluster, fault, port))));
+        }
+
+        let mut failures = Vec::new();
+        for (way, fault, case) in cases {
+            if let Err(error) = case.join().expect("no case panics") {
+                failures.push(format!("== {way:?} with {fault:?}: {error:#}"));
+            }
+        }
+        failures
+    });
+
+    ensure!(failures.is_empty(), "{}\n{}", failures.join("\n"), cluster.logs());
+    Ok(())
+}
+
+fn late_servers_drop_no_request(cluster: &Cluster) -> Result<()> {
+    let flags = format!("--no-resolve-image --name late --replicas 2 --publish {LATE_PORT}:8080");
+    let entrypoint = "--entrypoint \"sh -c 'sleep 2; exec web'\"";
+    swarm_stdout(cluster, &format!("service create {flags} {entrypoint} {WEB_1}"))?;
+    let mut page = request_page(cluster, LATE_PORT, TIMEOUT)?.ok()?;
+
+    let line = format!("service update --no-resolve-image --image {WEB_2} late");
+    thread::scope(|scope| {
+        let update = scope.spawn(|| swarm(cluster, &line));
+        while !update.is_finished() {
+            page = request_page(cluster, LATE_PORT, TIMEOUT)?.ok()?;
+        }
+        update.join().expect("the command does not panic")?.ok()
+    })?;
+
+    ensure!(page.ends_with(" 2"), "the old version still responds: {page}");
+    remove(cluster, &["late"])
+}
