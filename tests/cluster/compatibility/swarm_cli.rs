@@ -2,7 +2,7 @@
 //! host.
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster, HEALTH, Output, Request, Role, SLEEP};
+use swarm_testkit::{BUSYBOX, Cluster, HEALTH, Output, Request, Role, SLEEP, WEB_1};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{
     create, expect_failure, expect_lines, remove, swarm, swarm_stdout, words,
@@ -159,7 +159,7 @@ fn paused_update_names_the_reason(cluster: &Cluster) -> Result<()> {
 }
 
 fn drain_starts_replacements_first(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name moves --replicas 4 {SLEEP}"))?;
+    create(cluster, &format!("--name moves --replicas 4 --publish 8099:8080 {WEB_1}"))?;
     create(cluster, &format!("--name pinned --constraint node.hostname==h2 {SLEEP}"))?;
     cluster.wait_running("moves", 4, TIMEOUT)?;
     cluster.wait_running("pinned", 1, TIMEOUT)?;

@@ -54,6 +54,8 @@ fn measure_drain(
     let spec = json!({
         "Name": "bench",
         "TaskTemplate": {"ContainerSpec": {"Image": BUSYBOX, "Command": ["sleep", "9999"]}},
+        // Only the successors of a server start first. A port of UDP need not open.
+        "EndpointSpec": {"Ports": [{"Protocol": "udp", "TargetPort": 53, "PublishedPort": 5353}]},
         "Mode": {"Replicated": {"Replicas": REPLICAS}},
     });
     api(&Request::post("/services/create", &spec))?.ok()?;

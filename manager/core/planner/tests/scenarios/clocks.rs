@@ -1,6 +1,6 @@
 //! Tests the correction of timestamps after a leader's clock was ahead.
 
-use crate::world::World;
+use crate::world::{World, routed};
 use swarm_planner::{CHANGES_PER_PASS_MAX, Planner};
 use swarm_types::{FailureAction, ServiceSpec, TaskState, UpdateConfig};
 
@@ -160,7 +160,7 @@ fn time_without_a_leader_does_not_count_against_a_stopping_predecessor() {
 
 #[test]
 fn time_without_a_leader_does_not_count_against_a_drain() {
-    let mut world = World::with_nodes(2).service("web", 2).settled();
+    let mut world = World::with_nodes(2).service_with("web", 2, routed).settled();
     world.drain("n2");
     world.step();
     world.elect_leader_after(1200);

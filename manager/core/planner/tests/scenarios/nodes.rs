@@ -6,16 +6,17 @@ mod full_disk;
 mod lost_files;
 pub(crate) mod reboots;
 mod returns;
+mod workers;
 
-use crate::world::{GIB, World, constrain, reserve_memory};
+use crate::world::{GIB, World, constrain, reserve_memory, routed};
 use swarm_types::{
     Availability, Mount, NodeDescription, NodeState, RestartCondition, ServiceSpec, TaskState,
     UpdateConfig, UpdateOrder,
 };
 
 #[test]
-fn without_a_policy_all_successors_start_at_once_and_each_releases_its_predecessor() {
-    let mut world = World::with_nodes(2).service("web", 4).settled();
+fn all_successors_of_a_server_start_at_once_and_each_releases_its_predecessor() {
+    let mut world = World::with_nodes(2).service_with("web", 4, routed).settled();
     world.drain("n1");
     assert_eq!(
         world.step(),
@@ -54,6 +55,7 @@ fn a_drain_never_gives_the_storage_of_a_slot_a_second_writer() {
         let add_mount = |spec: &mut ServiceSpec| {
             spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
             crate::world::label("swarm.volume.sticky", "false")(spec);
+            routed(spec);
         };
         let mut world = World::with_nodes(2).service_with("db", replicas, add_mount).settled();
         world.drain("n1");
@@ -106,7 +108,7 @@ fn draining_goes_by_the_order_and_the_parallelism_of_updates() {
 
 #[test]
 fn a_drained_node_is_emptied_even_if_there_is_no_other() {
-    for edit in [|_: &mut ServiceSpec| {}, stop_first, start_first] {
+    for edit in [|_: &mut ServiceSpec| {}, routed, stop_first, start_first] {
         let mut world = World::with_nodes(1).service_with("web", 3, edit).settled();
         world.drain("n1");
         world.settle();
@@ -120,7 +122,7 @@ fn a_drained_node_is_emptied_even_if_there_is_no_other() {
 
 #[test]
 fn a_drained_task_stops_at_the_deadline_if_its_successor_never_runs() {
-    for edit in [|_: &mut ServiceSpec| {}, stop_first, start_first] {
+    for edit in [|_: &mut ServiceSpec| {}, routed, stop_first, start_first] {
         let mut world = World::with_nodes(2).service_with("web", 1, edit).settled();
         world.drain("n1");
         for _ in 0..59 {
@@ -145,7 +147,7 @@ fn a_drained_task_stops_at_the_deadline_if_its_successor_never_runs() {
 
 #[test]
 fn a_reactivated_node_keeps_its_remaining_tasks() {
-    let mut world = World::with_nodes(2).service("web", 4).settled();
+    let mut world = World::with_nodes(2).service_with("web", 4, routed).settled();
     world.drain("n1");
     world.step();
     world.activate("n1");

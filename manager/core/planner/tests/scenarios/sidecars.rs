@@ -1,7 +1,7 @@
 //! Tests sidecars.
 
 use crate::networks::{ingress_endpoint, with_ingress};
-use crate::world::{GIB, World, constrain, label, reserve_memory};
+use crate::world::{GIB, World, constrain, label, reserve_memory, routed};
 use swarm_planner::scheduler::{DrainOutcome, preview_drain, preview_placement};
 use swarm_specs::{is_up_to_date, service_status::service_status};
 use swarm_state::Task;
@@ -119,6 +119,8 @@ fn a_failed_sidecar_returns_beside_the_same_task_also_on_a_paused_node() {
 #[test]
 fn a_drain_moves_the_pair() {
     let mut world = pairs(1);
+    world.update("web", routed);
+    world.settle();
     let outcomes = Vec::from_iter(
         preview_drain(&world.state, world.node_id("n1")).into_iter().map(|(_, outcome)| outcome),
     );

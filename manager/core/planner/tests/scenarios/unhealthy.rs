@@ -1,6 +1,6 @@
 //! Tests what the planner makes of a task that is kept although it does not pass its health check.
 
-use crate::world::{World, label};
+use crate::world::{World, label, routed};
 use swarm_fixtures::{check_failing, check_passing, check_pending};
 use swarm_planner::service_gap::{ServiceGap, find_gap};
 use swarm_specs::service_status::service_status;
@@ -125,7 +125,7 @@ fn an_update_takes_the_unhealthy_tasks_first_and_does_not_wait_for_their_recover
 #[test]
 fn a_drain_waits_for_a_healthy_successor_only_if_the_old_task_is_healthy() {
     for is_old_healthy in [true, false] {
-        let mut world = World::with_nodes(1).service("web", 1).settled();
+        let mut world = World::with_nodes(1).service_with("web", 1, routed).settled();
         let old = world.newest("web.1").id;
         if !is_old_healthy {
             report(&mut world, "web.1", check_failing);

@@ -610,6 +610,11 @@ pub(crate) fn label(name: &str, value: &str) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| drop(spec.labels.insert(name.into(), value.into()))
 }
 
+/// Makes the service a server, with a route that needs no ingress network.
+pub(crate) fn routed(spec: &mut ServiceSpec) {
+    label("traefik.http.routers.web.rule", "Host(`web.test`)")(spec);
+}
+
 pub(crate) fn host_port(port: u32) -> impl FnOnce(&mut ServiceSpec) {
     move |spec| {
         let port = PortConfig {

@@ -3,6 +3,7 @@
 //! Invariants:
 //! - A drain starts a second writer of a slot's own storage only if the update policy says
 //!   `start-first`.
+//! - Only that policy runs a slot twice that serves no clients.
 
 use crate::{
     orchestrator::{

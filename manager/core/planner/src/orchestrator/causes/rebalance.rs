@@ -5,7 +5,7 @@ use crate::{
         replacement::{
             relocation::movable_task,
             request::{OnFailure, Replacement, Urgency},
-            settings::{UpdateSettings, is_stop_first_singleton},
+            settings::{UpdateSettings, stops_first_in_rebalance},
         },
         service_pass::ServicePass,
     },
@@ -27,7 +27,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             key: *key,
             urgency: Urgency::Optional,
             parallelism: UpdateSettings::of(&service).parallelism,
-            start_first: !is_stop_first_singleton(&service),
+            start_first: !stops_first_in_rebalance(&service),
             on_failure: OnFailure::KeepOld(Some(task.rebalance_move()?)),
         })
     };

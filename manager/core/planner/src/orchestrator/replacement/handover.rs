@@ -54,7 +54,7 @@ fn try_stop_old_task(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, n
         return;
     }
 
-    if try_reserve_downtime(pass, old) {
+    if try_reserve_downtime(pass, old, new) {
         pass.stop(key, old.id, StopCause::Superseded);
     } else if new.is_part_of_update() && !old.is_draining() && blocks_down_slot(pass, new) {
         // A slot that is down may need this task's node, while this task waits for that slot to

@@ -3,6 +3,7 @@
 //! A replacement begins in `step.rs` when `parallelism_budget.rs` admits it, and then passes the
 //! phases of `phase.rs`. `overlap.rs` decides how long the old task stays, and `handover.rs` when
 //! the new one starts. A task that has ended needs no budget: `restart.rs` replaces it at once.
+//! Without an update policy, `reach.rs` says whether the two tasks of a move may overlap.
 //!
 //! `stop.rs` decides on every stop. The task of a node that is down is absent (`absence.rs`) until
 //! its successor has a node, which `node_wait.rs` may delay. `deferred_stop.rs` takes over then.
@@ -24,6 +25,7 @@ pub(crate) mod overlap;
 pub(crate) mod parallelism_budget;
 pub(crate) mod phase;
 pub(crate) mod predecessor;
+pub(crate) mod reach;
 pub(crate) mod relocation;
 pub(crate) mod request;
 pub(crate) mod restart;

@@ -5,7 +5,7 @@
 //! run yet.
 //!
 //! Invariant: no more slots are deliberately down than the update's parallelism, whatever the
-//! causes.
+//! causes. Only the drain of a service that no client can reach has no limit without a policy.
 
 use super::{
     request::{Replacement, Urgency},
@@ -152,12 +152,12 @@ fn wait_until(pass: &mut ServicePass<'_, '_>, until: Option<Timestamp>) -> bool 
 
 /// Whether `old` may stop before its successor runs. If `old` is running, this uses up one of the
 /// slots that the parallelism allows to be down.
-pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -> bool {
+pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task, new: &Task) -> bool {
     if !old.is_running() {
         return true;
     }
 
-    let parallelism = UpdateSettings::of(&pass.service()).parallelism;
+    let parallelism = count_allowed_down(pass, old, new);
     let down = match pass.down {
         Some(down) => down,
         None => pass.all_slots().into_iter().filter_map(|key| down_until(pass, key)).count(),
@@ -166,6 +166,21 @@ pub(super) fn try_reserve_downtime(pass: &mut ServicePass<'_, '_>, old: &Task) -
     let is_allowed = down < parallelism;
     pass.down = Some(down + usize::from(is_allowed));
     is_allowed
+}
+
+/// Returns how many slots may be down during the handover from `old` to `new`.
+fn count_allowed_down(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> usize {
+    let service = pass.service();
+
+    let is_eviction = old.is_draining() && !old.has_open_relocation() && !new.is_part_of_update();
+    if is_eviction {
+        let of_move = UpdateSettings::for_move(pass.planning.state, &service);
+        if !of_move.start_first {
+            return of_move.parallelism;
+        }
+    }
+
+    UpdateSettings::of(&service).parallelism
 }
 
 /// Returns the time until which the slot counts as deliberately down, and schedules a pass for that

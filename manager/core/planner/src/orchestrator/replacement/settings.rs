@@ -1,6 +1,7 @@
 //! Resolves a service's update or rollback configuration into the limits and timeouts that all
 //! replacements follow.
 
+use super::reach::Reach;
 use crate::planning_pass::PlanningPass;
 use std::time::Duration;
 use swarm_data::volumes::mounts::group_claims;
@@ -77,8 +78,8 @@ impl UpdateSettings {
         }
     }
 
-    /// Returns the settings for a task that only changes its node. Without an update policy all
-    /// successors start at once, unless a slot is the only writer of its storage.
+    /// Returns the settings for a task that only changes its node. Without an update policy the
+    /// successors of a server start first, unless a slot is the only writer of its storage.
     pub(crate) fn for_move(state: &State, service: &Service) -> Self {
         let settings = Self::of(service);
         if service.current.spec.update_config.is_some()
@@ -88,7 +89,12 @@ impl UpdateSettings {
             return settings;
         }
 
-        Self { parallelism: usize::MAX, start_first: true, ..settings }
+        match Reach::of(service) {
+            Reach::Server => Self { parallelism: usize::MAX, start_first: true, ..settings },
+            // The other replicas answer the calls by name meanwhile.
+            Reach::NetworkOnly => settings,
+            Reach::Unreachable => Self { parallelism: usize::MAX, ..settings },
+        }
     }
 
     /// Returns the time by which the task must run and be healthy. It counts from the start of this
@@ -115,25 +121,37 @@ impl UpdateSettings {
     }
 }
 
-/// Whether the update policy says `stop-first`, and each task has an identity of its own: it is the
-/// only replica, the task of a node, or has a template such as `{{.Task.Slot}}` in its environment.
-/// Such a task never runs beside its successor. Neither does one with a fixed address.
+/// Whether the update policy says `stop-first`, and each task has an identity of its own. Such a
+/// task never runs beside its successor. Neither does one with a fixed address.
 pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
     if has_fixed_address(service) {
         return true;
     }
 
+    let has_policy = service.current.spec.update_config.is_some();
+    has_identity(service) && has_policy && !UpdateSettings::of(service).start_first
+}
+
+/// Whether a rebalance stops the old task before its successor starts. For a task with an identity
+/// that serves no clients, that needs no update policy.
+pub(crate) fn stops_first_in_rebalance(service: &Service) -> bool {
+    let is_lone_worker = has_identity(service) && Reach::of(service) != Reach::Server;
+    is_stop_first_singleton(service) || is_lone_worker && !starts_first(service)
+}
+
+/// Whether each task is the only replica, the task of a node, or has a template such as
+/// `{{.Task.Slot}}` in its environment.
+fn has_identity(service: &Service) -> bool {
     let spec = &service.current.spec;
     let mut identities = spec
         .task_template
         .container_spec
         .iter()
         .flat_map(|container| container.env.iter().chain([&container.hostname]));
-    let is_singleton = spec.mode.replicated.is_none()
-        || replicas(service) == 1
-        || identities.any(|text| text.contains("{{"));
 
-    is_singleton && spec.update_config.is_some() && !UpdateSettings::of(service).start_first
+    spec.mode.replicated.is_none()
+        || replicas(service) == 1
+        || identities.any(|text| text.contains("{{"))
 }
 
 /// Returns the time that the spec's health check needs to declare a healthy container unhealthy.

@@ -10,7 +10,7 @@ mod stops;
 mod unlabelled;
 mod whole_stack;
 
-use crate::world::{GIB, World, constrain, host_port, label, restart};
+use crate::world::{GIB, World, constrain, host_port, label, restart, routed};
 use proptest::{prelude::*, test_runner::RngSeed};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -528,6 +528,7 @@ proptest! {
     ) {
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
         let world = World::with_nodes(4).service_with("web", 8, |spec| {
+            routed(spec);
             label("swarm.canary", canaries)(spec);
             spec.update_config = has_policy.then(|| UpdateConfig { parallelism, order, ..UpdateConfig::default() });
         });

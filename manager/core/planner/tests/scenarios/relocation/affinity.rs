@@ -1,5 +1,5 @@
 use super::*;
-use crate::world::{constrain, reserve_memory};
+use crate::world::{constrain, reserve_memory, routed};
 use swarm_planner::{
     scheduler::{DrainOutcome, preview_drain, preview_placement},
     waiting::waiting_reason,
@@ -172,7 +172,7 @@ fn a_new_label_moves_only_the_misplaced_tasks_within_the_update_policy() {
 fn a_misplaced_task_runs_until_its_successor_does_and_local_data_stays() {
     let mut world = World::with_nodes(1)
         .service_with("db", 1, mount(MountType::Volume, "data"))
-        .service("web", 1)
+        .service_with("web", 1, routed)
         .settled();
     world.update("db", never_with("web"));
     world.settle();

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     random::cases,
-    world::{GIB, constrain, reserve_memory},
+    world::{GIB, constrain, reserve_memory, routed},
 };
 use proptest::prelude::*;
 use std::{collections::BTreeSet, sync::Arc};
@@ -124,6 +124,8 @@ proptest! {
                 _ if replicas == 1 => {}
                 _ => policy(2, 1)(spec),
             });
+            // The single replica of a worker would stop first too.
+            world.update(&format!("s{number}"), routed);
         }
         world = grown(world, 5);
         zones.iter().zip(1..).for_each(|(zone, number)| world.label(&format!("n{number}"), "zone", &zone.to_string()));

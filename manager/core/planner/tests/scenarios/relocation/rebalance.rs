@@ -50,6 +50,20 @@ fn single_replicas_fill_a_new_node_and_a_difference_of_one_stays() {
 }
 
 #[test]
+fn the_only_replica_of_a_worker_stops_before_its_successor_starts() {
+    let mut world = grown(World::with_nodes(1).service("mailer", 1).service("indexer", 1), 2);
+
+    start_rebalance(&mut world);
+    while !world.step().is_empty() || world.run_agents() {
+        let running = world.state.tasks().filter(|task| task.status.state == TaskState::Running);
+        assert!(running.count() <= 2, "{}{}", world.tasks("mailer"), world.tasks("indexer"));
+    }
+    world.settle_for(5);
+
+    assert_eq!(states(&world), ["moved"]);
+}
+
+#[test]
 fn spread_preferences_rank_before_nodes() {
     let mut world = grown(World::with_nodes(1).service_with("web", 8, spread_over_zones), 3);
     world.label("n3", "zone", "b");

@@ -1,0 +1,38 @@
+//! Decides whether a service has clients, for whose sake a move may run one of its slots twice.
+//!
+//! For example, `mailer` has one replica, which reads a queue and publishes no port. A second task
+//! would send each mail twice, and no client would notice a gap. So its task stops before the
+//! successor starts, unless the spec says `start-first`.
+
+use swarm_state::Service;
+use swarm_types::{is_request_label, members::QUORUM_LABEL};
+
+/// How clients reach the tasks of a service, as far as its spec tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// The service publishes a port, has a route, or has a quorum or a primary.
+    Server,
+    /// Other tasks may call the service by its name. But a worker of a stack has a network too.
+    NetworkOnly,
+    /// The service has no port, no route and no network.
+    Unreachable,
+}
+
+impl Reach {
+    /// A sidecar has no ports, routes or networks of its own.
+    pub(crate) fn of(service: &Service) -> Self {
+        let spec = &service.current.spec;
+        let has_port = spec.claimed_ports().next().is_some();
+        let has_route = spec.labels.keys().any(|name| is_request_label(name));
+        let has_members =
+            spec.labels.contains_key(QUORUM_LABEL) || service.primary_probe().is_some();
+
+        if has_port || has_route || has_members {
+            Self::Server
+        } else if spec.task_template.networks.is_empty() {
+            Self::Unreachable
+        } else {
+            Self::NetworkOnly
+        }
+    }
+}
