@@ -6,10 +6,11 @@
 //!
 //! Invariants:
 //! - A spec whose update has paused never becomes the target of a rollback.
+//! - A spec that would still be rolled back becomes that target only once a task has proved it.
 //! - A write that changes no task neither restarts a running update nor changes its rollback.
 //! - Such a write resumes a paused update only if the tasks with the new spec work.
 
-use crate::orchestrator::UpdateSettings;
+use crate::{orchestrator::UpdateSettings, pending_rollbacks::pending_rollback};
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_specs::{
     predicates::{is_live, is_unschedulable},
@@ -42,6 +43,9 @@ pub fn carry_over_update(
     match (status.state, effect) {
         (UpdateState::Updating, TaskEffect::Keep) => continue_update(state, old, updated),
         (UpdateState::Updating, TaskEffect::Restart) | (UpdateState::Paused, _) => {
+            updated.previous.clone_from(&old.previous);
+        }
+        (UpdateState::Updating, TaskEffect::Change) if is_unproven(state, old, now) => {
             updated.previous.clone_from(&old.previous);
         }
         // The current spec is one that has worked, or one that may still succeed.
@@ -99,6 +103,22 @@ impl TaskEffect {
             SpecDiff::PlacementOnly | SpecDiff::Different => Self::Change,
         }
     }
+}
+
+/// Whether a failure would still roll the update back, and none of its tasks has served for the
+/// monitor period. Two bad specs in a row would otherwise end at the first of them.
+fn is_unproven(state: &State, service: &Service, now: Timestamp) -> bool {
+    if pending_rollback(state, service).is_none() {
+        return false;
+    }
+
+    let monitor = UpdateSettings::of(service).monitor;
+    let has_proof = state
+        .tasks_of_service(service.id)
+        .filter(|task| is_live(task) && has_current_spec(state, task))
+        .filter_map(|task| task.available_since())
+        .any(|since| now.since(since) >= monitor);
+    !has_proof
 }
 
 fn continue_update(state: &State, old: &Service, updated: &mut Service) {

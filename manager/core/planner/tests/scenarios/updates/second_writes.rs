@@ -55,6 +55,20 @@ fn a_failed_update_returns_to_the_spec_that_has_worked() {
 }
 
 #[test]
+fn a_replaced_spec_is_the_target_of_the_rollback_only_if_a_task_has_proved_it() {
+    for (seconds_between, expected) in [(0, "image:1"), (40, "broken")] {
+        let mut world = updating(FailureAction::Rollback);
+        world.settle_for(seconds_between);
+
+        world.image("web", "worse");
+        world.settle();
+
+        let target = world.get("web").previous.as_ref().expect("the service was updated");
+        assert_eq!(image_of(&target.spec), expected, "{seconds_between}");
+    }
+}
+
+#[test]
 fn an_update_stays_paused_while_its_new_task_fails() {
     for (name, write) in WRITES {
         let mut world = paused();
