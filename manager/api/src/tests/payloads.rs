@@ -258,7 +258,8 @@ async fn a_payload_stays_while_an_update_may_roll_back_to_it() {
     let cases = [
         ("rollback", None, true),
         ("rollback", Some(UpdateState::Updating), true),
-        ("rollback", Some(UpdateState::Paused), false),
+        ("rollback", Some(UpdateState::Paused), true),
+        ("pause", Some(UpdateState::Paused), true),
         ("pause", Some(UpdateState::Updating), false),
     ];
     for kind in ["secret", "config"] {

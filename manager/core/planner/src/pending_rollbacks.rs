@@ -38,7 +38,8 @@ pub fn pending_rollback<'a>(state: &State, service: &'a Service) -> Option<&'a S
 
 /// Returns the services that may still return to a spec that `needs` an object: by their
 /// [`pending_rollback`], or with their stack. Without that object the rollback would fail, and the
-/// replaced tasks would stay down.
+/// replaced tasks would stay down. A paused update counts too, because the next one inherits its
+/// previous spec.
 ///
 /// The specs of a stack name their networks, and those of a service have their ids.
 pub fn list_rollback_users(
@@ -48,7 +49,9 @@ pub fn list_rollback_users(
     let of_updates = state.services().filter(|service| {
         // This comes first because it reads no task.
         let has_needed = service.previous.as_ref().is_some_and(|previous| needs(&previous.spec));
-        has_needed && pending_rollback(state, service).is_some()
+        let is_paused =
+            service.update.as_ref().is_some_and(|update| update.state == UpdateState::Paused);
+        has_needed && (is_paused || pending_rollback(state, service).is_some())
     });
 
     // A removed service holds nothing, so that a stack can be removed during its deployment.
