@@ -6,15 +6,20 @@
 //! A node that is down, drained or busy refuses no deployment, because the deployment may be the
 //! remedy. The plan only warns of it.
 
-use crate::order::{DependencyGraph, sort_topologically};
+use crate::{
+    deployment::takes_over,
+    history::repository_of,
+    order::{DependencyGraph, sort_topologically},
+};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
     accounting::{resolve_partners, resolve_rivals},
     commands::remove_service,
     scheduler::{LastingObstacle, is_global_without_node, preview_placement},
 };
+use swarm_specs::SpecConstraints;
 use swarm_state::{Service, State};
-use swarm_types::{ServiceId, deploy::Dependency, placement::WITH_LABEL};
+use swarm_types::{ROUTE_LABEL, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
@@ -30,6 +35,11 @@ pub enum Infeasibility {
          --constraint-add node.id==none {service}`"
     )]
     GlobalWithoutNode { service: String },
+    #[error(
+        "service {successor}: no node satisfies its placement, so it cannot replace {pruned}; \
+         correct the constraints, or give that service up first with `swarm service rm {pruned}`"
+    )]
+    SuccessorWithoutNode { successor: String, pruned: String },
     #[error(
         "service {follower}: it must run with {partner} ({WITH_LABEL}), which the stack lacks or \
          scales to zero"
@@ -64,6 +74,7 @@ impl PlannedStack<'_> {
         let mut found = self.find_jobs_without_node();
         for (service, _) in &self.services {
             found.extend(self.find_global_without_node(service));
+            found.extend(self.find_successor_without_node(service));
             found.extend(self.find_missing_partner(service));
             found.extend(self.find_rival_partners(service));
         }
@@ -127,6 +138,44 @@ impl PlannedStack<'_> {
         }
 
         Some(Infeasibility::GlobalWithoutNode { service: name_of(service) })
+    }
+
+    /// For example, the file renames `proxy` to `edge`, and has a typing error in the constraint.
+    fn find_successor_without_node(&self, successor: &Service) -> Option<Infeasibility> {
+        let needs_no_task = successor.current.spec.mode.is_job() || is_scaled_to_zero(successor);
+        if self.pruned.is_empty() || needs_no_task || !matches_no_node(self.after, successor) {
+            return None;
+        }
+
+        let replaced = self
+            .pruned
+            .iter()
+            .filter_map(|id| self.before.service(*id))
+            .filter(|old| !is_scaled_to_zero(old) && !matches_no_node(self.before, old))
+            .find(|old| self.gives_way(&old.current.spec, successor))?;
+
+        Some(Infeasibility::SuccessorWithoutNode {
+            successor: name_of(successor),
+            pruned: name_of(replaced),
+        })
+    }
+
+    /// Whether the pruned service would lose its work although no task of `successor` runs.
+    fn gives_way(&self, old: &ServiceSpec, successor: &Service) -> bool {
+        // The data, the ports and the route change hands at the step of the successor.
+        let new = &*successor.current.spec;
+        if takes_over(self.before, new, old) || shares_entry_point(old, new) {
+            return true;
+        }
+
+        // The deployment waits for a replica, and prunes only after its start.
+        if new.mode.global.is_none() || old.mode.is_job() {
+            return false;
+        }
+
+        // A global service is ready without a task, and only its likeness tells a rename.
+        let is_new = self.before.service(successor.id).is_none();
+        repository_of(old) == repository_of(new) || is_new && old.mode.global.is_some()
     }
 
     fn find_missing_partner(&self, follower: &Service) -> Option<Infeasibility> {
@@ -241,6 +290,30 @@ impl PlannedStack<'_> {
         }
         names
     }
+}
+
+/// Counts the nodes that are down or drained too.
+fn matches_no_node(state: &State, service: &Service) -> bool {
+    // Admission reports a malformed constraint.
+    let constraints = SpecConstraints::of(&service.current.spec).resolve(state).unwrap_or_default();
+    let has_node =
+        state.nodes().any(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+
+    !constraints.is_empty() && !has_node
+}
+
+/// Whether both specs have the same route, or publish the same port.
+fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let route = one.labels.get(ROUTE_LABEL);
+    if route.is_some() && route == other.labels.get(ROUTE_LABEL) {
+        return true;
+    }
+
+    let taken =
+        BTreeSet::from_iter(one.claimed_ports().map(|port| (port.protocol, port.published_port)));
+    other.claimed_ports().any(|port| {
+        port.published_port != 0 && taken.contains(&(port.protocol, port.published_port))
+    })
 }
 
 /// A global service that matches no node is ready with no task at all.

@@ -9,6 +9,7 @@ mod placement;
 mod plan_properties;
 mod plans;
 mod policies;
+mod prunes;
 mod quotas;
 mod registries;
 mod restriction;
