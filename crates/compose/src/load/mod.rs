@@ -123,7 +123,7 @@ fn load_project(
         warnings,
         payload_variables: &mut project.payload_variables,
     };
-    (project.version, project.tree) = loader.load_sources(sources)?;
+    (project.version, project.tree, project.disabled_services) = loader.load_sources(sources)?;
     loader.inherit_variables(&mut project.tree)?;
     service_variables::inline_env_files(&mut project.tree, &project.dir, &scope, warnings)?;
 
@@ -147,11 +147,11 @@ struct ProjectLoader<'a> {
 }
 
 impl ProjectLoader<'_> {
-    /// Returns the version and the sections.
-    fn load_sources(&mut self, sources: &[Source]) -> Result<(String, Mapping)> {
+    /// Returns the version, the sections, and the keys of the services in disabled profiles.
+    fn load_sources(&mut self, sources: &[Source]) -> Result<(String, Mapping, BTreeSet<String>)> {
         let options = self.scope.options;
         let Some((first, others)) = sources.split_first() else {
-            return Ok((VERSION.to_owned(), Mapping::new()));
+            return Ok((VERSION.to_owned(), Mapping::new(), BTreeSet::new()));
         };
         let Document { version, mut tree, .. } = self.load_file(first, &mut Vec::new())?;
 
@@ -200,13 +200,13 @@ impl ProjectLoader<'_> {
             files.push(over.tree);
         }
 
-        self.apply_profiles(&mut tree)?;
+        let disabled = self.apply_profiles(&mut tree)?;
         if compares_environment {
             let differences = environment_differences(&files, &tree, &first.dir, options);
             self.warnings.differences.extend(differences);
         }
 
-        Ok((version, tree))
+        Ok((version, tree, disabled))
     }
 
     /// Loads one file and resolves its `include` and `extends`. `visited` holds the including
@@ -407,7 +407,8 @@ impl ProjectLoader<'_> {
         Ok(base)
     }
 
-    fn apply_profiles(&mut self, tree: &mut Mapping) -> Result<()> {
+    /// Returns the keys of the services that it has removed.
+    fn apply_profiles(&mut self, tree: &mut Mapping) -> Result<BTreeSet<String>> {
         let enabled = BTreeSet::from_iter(self.scope.options.profiles.iter().map(String::as_str));
         let mut disabled = disabled_services(tree, &enabled)?;
         if enabled.is_empty()
@@ -425,7 +426,7 @@ impl ProjectLoader<'_> {
         if let Some(Value::Mapping(services)) = tree.get_mut("services") {
             services.retain(|name, _| scalar(name).is_none_or(|name| !disabled.contains(&name)));
         }
-        Ok(())
+        Ok(disabled)
     }
 }
 

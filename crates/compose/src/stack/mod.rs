@@ -136,9 +136,11 @@ impl Project {
         let configs = payloads::for_stack(&context, payloads::CONFIGS)?;
         let project = project_data::describe_project(&context, &services)?
             .map(|project| ComposeProject { detected_port_labels, ..project });
+        let disabled_services =
+            self.disabled_services.iter().map(|key| context.service_name(key)).collect();
         Ok(Stack {
             has_inline_secret: self.has_inline_secret(),
-            spec: StackSpec { networks, secrets, configs, services, project },
+            spec: StackSpec { networks, secrets, configs, services, disabled_services, project },
             secret_sources: payloads::secret_sources(&context)?,
             host_address_ports: HostAddressPorts::for_stack(&context)?,
             builds: build::for_stack(&context)?,

@@ -2,7 +2,7 @@
 
 use crate::{NetworkCreate, PayloadSpec, ServiceSpec, text_enum::text_enum};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The desired objects of a stack. Each has its full name and the label of the stack.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -12,6 +12,10 @@ pub struct StackSpec {
     pub secrets: Vec<PayloadSpec>,
     pub configs: Vec<PayloadSpec>,
     pub services: Vec<StackServiceSpec>,
+    /// The full names of the services that the file has in profiles that are off. A prune keeps
+    /// them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub disabled_services: BTreeSet<String>,
     /// With it, the manager searches the nodes for the data of the mounts, and adapts the services.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<super::ComposeProject>,
@@ -62,6 +66,14 @@ pub struct DeployRequest {
     pub registry_auth: BTreeMap<String, String>,
     /// The stack file for the editor of the web UI.
     pub source: Option<StackSource>,
+}
+
+impl DeployRequest {
+    /// Whether the deployment removes `unlisted`, a service of the stack that the request lacks.
+    #[must_use]
+    pub fn prunes(&self, unlisted: &str) -> bool {
+        self.prune && !self.stack.disabled_services.contains(unlisted)
+    }
 }
 
 impl std::fmt::Debug for DeployRequest {

@@ -1,7 +1,7 @@
 //! Tests which services a deployment with `--prune` gives up.
 
 use super::{
-    plans::{plan_of, request_of},
+    plans::{deploy_request, plan_of, request_of},
     *,
 };
 
@@ -38,4 +38,18 @@ async fn no_service_is_pruned_for_a_successor_that_matches_no_node() {
         assert_eq!(of_typo.contains(REFUSAL), is_refused, "{new}, {mode}: {of_typo}");
         assert_eq!(of_correct, "", "{new}, {mode}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_service_of_a_disabled_profile_stays() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let all = "services: {web: {image: x}, adminer: {image: x}, old: {image: x}}";
+    deploy_request(&world, &admin, &request_of(&admin, all).await).await;
+
+    let later = "services: {web: {image: x}, adminer: {image: x, profiles: [debug]}}";
+    deploy_request(&world, &admin, &request_of(&admin, later).await).await;
+
+    assert_eq!(world.get("/services/shop_adminer").await.0, StatusCode::OK);
+    assert_eq!(world.get("/services/shop_old").await.0, StatusCode::NOT_FOUND);
 }
