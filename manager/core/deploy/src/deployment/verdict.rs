@@ -7,9 +7,9 @@ use super::{
     takeover::takes_over,
     waiting::{has_begun, has_failed},
 };
-use crate::history::{baseline_of, revision_of, stack_services};
+use crate::history::{baseline_of, is_deployed, revision_of, stack_services};
 use std::time::Duration;
-use swarm_state::{Change, Stack, State};
+use swarm_state::{Change, Stack, StackDeployment, State};
 use swarm_types::{
     StackRevisionId, Timestamp,
     deploy::{Outcome, ServicePhase},
@@ -50,6 +50,12 @@ pub fn fail_deployment(
 
     truncate_status_text(&mut reason);
     deployment.message = match deployment.outcome {
+        Outcome::RollingBack if has_target_specs(state, deployment) => {
+            format!(
+                "{}; the earlier specs are restored, but do not work yet: {reason}",
+                deployment.message
+            )
+        }
         Outcome::RollingBack => {
             format!("{}; the rollback failed too: {reason}", deployment.message)
         }
@@ -61,6 +67,15 @@ pub fn fail_deployment(
         None => end_deployment(stack, Outcome::Failed, now),
     }
     changes
+}
+
+/// Whether each step has written its service, and no client has changed it since.
+fn has_target_specs(state: &State, deployment: &StackDeployment) -> bool {
+    let target = revision_of(state, deployment.target);
+    let is_restored = |name: &str| target.service(name).is_some_and(|old| is_deployed(state, old));
+
+    !deployment.steps.is_empty()
+        && deployment.steps.iter().all(|step| has_begun(step) && is_restored(&step.name))
 }
 
 /// Takes back the services of the deployment, except jobs without a schedule and those that another

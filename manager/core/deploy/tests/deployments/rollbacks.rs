@@ -1,7 +1,7 @@
 use crate::world::World;
 use swarm_deploy::{RevisionError, plan_rollback, restored_spec};
 use swarm_types::{
-    TaskState,
+    Availability, TaskState,
     deploy::RollbackScope::{Service, Stack},
 };
 
@@ -18,6 +18,18 @@ fn a_rollback_undoes_the_count_of_a_failed_file() {
     }
     scaled.roll_back();
     assert_eq!((&*scaled.finish(), scaled.running("web")), ("succeeded", vec!["1"; 3]));
+}
+
+#[test]
+fn a_rollback_without_a_node_says_that_the_specs_are_restored() {
+    let mut world = World::deployed("web=1");
+    world.edit_nodes(|node| node.spec.availability = Availability::Drain);
+
+    world.start("web=2", Stack);
+    let verdict = world.finish();
+
+    assert!(verdict.starts_with("failed"), "{verdict}");
+    assert!(verdict.contains("the earlier specs are restored, but do not work yet"), "{verdict}");
 }
 
 #[test]
