@@ -45,6 +45,7 @@ mod prune;
 mod query;
 mod quorum;
 mod registry;
+mod removal;
 mod render;
 mod revisions;
 mod route;

@@ -215,7 +215,7 @@ pub fn create_service(cluster: &Cluster, number: u8, spec: &Value) -> Result<Str
 
 /// Removes a service and waits until its containers are gone.
 pub fn remove_service(cluster: &Cluster, number: u8, name: &str) -> Result<()> {
-    expect_stdout(cluster.swarm(number, &["service", "rm", name])?, name)?;
+    expect_stdout(cluster.swarm(number, &["service", "rm", "--detach", name])?, name)?;
     cluster.until(&format!("no container of {name}"), TIMEOUT, || {
         let left = cluster.containers(name)?;
         ensure!(left.is_empty(), "{left:?}");

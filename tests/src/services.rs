@@ -242,7 +242,7 @@ pub fn wait_for_pending(cluster: &Cluster, name: &str, count: usize, reason: &st
 
 /// Removes services and waits until none of their containers runs.
 pub fn remove(cluster: &Cluster, names: &[&str]) -> Result<()> {
-    let removed = swarm_lines(cluster, &format!("service rm {}", names.join(" ")))?;
+    let removed = swarm_lines(cluster, &format!("service rm --detach {}", names.join(" ")))?;
     ensure!(removed == names, "should have printed {names:?}, not {removed:?}");
     wait_for_no_containers(cluster, names, TIMEOUT)
 }

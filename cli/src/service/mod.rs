@@ -16,6 +16,7 @@ pub(crate) mod pin;
 mod pretty;
 pub(crate) mod progress;
 mod ps;
+mod rm;
 mod rollback;
 mod runs;
 mod scale;
@@ -28,7 +29,6 @@ mod update_message;
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation, PositionalArgs};
 use crate::error::CliResult;
-use crate::query::escape;
 use crate::quorum::QuorumFlag;
 use crate::render::inspect::InspectArgs;
 use crate::render::list::{ListArgs, ListFormatArgs};
@@ -97,8 +97,8 @@ pub(crate) enum ServiceCommand {
     #[command(override_usage = "SERVICE [FROM [TO]]")]
     Diff(PositionalArgs),
     /// Remove one or more services
-    #[command(override_usage = "SERVICE [SERVICE...]", alias = "remove")]
-    Rm(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] SERVICE [SERVICE...]", alias = "remove")]
+    Rm(RmArgs),
 }
 
 #[derive(clap::Args, Debug)]
@@ -190,6 +190,15 @@ pub(crate) struct PromoteArgs {
     services: Vec<String>,
 }
 
+#[derive(clap::Args, Debug)]
+pub(crate) struct RmArgs {
+    /// Do not wait until the tasks have stopped
+    #[arg(short = 'd', long, boolean_flag())]
+    detach: Option<bool>,
+    #[arg(hide = true)]
+    services: Vec<String>,
+}
+
 pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &Cli) -> CliResult {
     match command {
         ServiceCommand::Create(args) => {
@@ -264,10 +273,8 @@ pub(crate) async fn run(command: ServiceCommand, invocation: &Invocation, cli: &
         }
         ServiceCommand::Diff(args) => revisions::diff("service", &args, invocation, cli).await,
         ServiceCommand::Rm(args) => {
-            invocation.at_least_one_arg(&args.args)?;
-            cli.api
-                .delete_each(&args.args, |service| format!("/services/{}", escape(service)))
-                .await
+            invocation.at_least_one_arg(&args.services)?;
+            rm::rm(&args.services, args.detach.unwrap_or_default(), cli).await
         }
     }
 }

@@ -143,7 +143,7 @@ pub(crate) struct LsArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
-    /// Do not wait for stack removal (default true)
+    /// Do not wait until the tasks have stopped
     #[arg(short = 'd', long, boolean_flag())]
     detach: Option<bool>,
     #[arg(hide = true)]
@@ -181,7 +181,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         StackCommand::Rm(args) => {
             invocation.at_least_one_arg(&args.stacks)?;
             args.stacks.iter().try_for_each(|stack| check_name(stack).map(drop))?;
-            rm::rm(&args.stacks, args.detach.unwrap_or(true), cli).await
+            rm::rm(&args.stacks, args.detach.unwrap_or_default(), cli).await
         }
         StackCommand::Services(args) => {
             let stack = one_stack(&args.args, invocation)?;

@@ -6,41 +6,50 @@ use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::{Filters, with_stack_filter};
-use std::time::Duration;
+use crate::removal::{ServiceNames, wait_until_stopped};
 use swarm_client::paths;
-use swarm_types::deploy::ObjectChange;
-use swarm_types::{Task, TaskState};
+use swarm_types::deploy::{ObjectChange, ObjectKind};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Removes the stacks in turn and continues after errors.
+/// Continues after errors. The waits come last, so that all stacks stop together.
 pub(super) async fn rm(stacks: &[String], detach: bool, cli: &Cli) -> CliResult {
+    let mut removals = Vec::new();
     let mut failures = Vec::new();
     for stack in stacks {
-        failures.extend(remove(stack, detach, cli).await.err());
+        match remove(stack, cli).await {
+            Ok(removed) => removals.push((stack, removed)),
+            Err(failure) => failures.push(failure),
+        }
+    }
+
+    if !detach {
+        for (stack, removed) in removals {
+            failures.extend(wait_for_removed(stack, &removed, cli).await.err());
+        }
     }
     CliError::join(failures)
 }
 
-async fn remove(stack: &str, detach: bool, cli: &Cli) -> CliResult {
+async fn remove(stack: &str, cli: &Cli) -> CliResult<Vec<ObjectChange>> {
     let removed: Vec<ObjectChange> = endpoint::post(&paths::remove_stack(stack), &(), cli).await?;
     if removed.is_empty() {
         warn(&nothing_found(stack));
-        return Ok(());
     }
 
     print_actions(&removed)?;
-    if detach { Ok(()) } else { wait_for_tasks(stack, cli).await }
+    Ok(removed)
 }
 
-/// Waits until all tasks of the stack have stopped.
-async fn wait_for_tasks(stack: &str, cli: &Cli) -> CliResult {
-    loop {
-        let tasks: Vec<Task> =
-            cli.api.get(&with_stack_filter(Filters::default(), stack).url("/tasks", &[])).await?;
-        if tasks.iter().all(|task| task.status.state > TaskState::Running) {
-            return Ok(());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+/// Waits until the tasks of the services among the `removed` objects have stopped.
+pub(super) async fn wait_for_removed(
+    stack: &str,
+    removed: &[ObjectChange],
+    cli: &Cli,
+) -> CliResult {
+    let services: ServiceNames = removed
+        .iter()
+        .filter(|change| change.kind == ObjectKind::Service)
+        .map(|change| (change.id.clone(), change.name.clone()))
+        .collect();
+
+    wait_until_stopped(&services, &with_stack_filter(Filters::default(), stack), cli).await
 }

@@ -97,7 +97,7 @@ fn usage_errors_match_docker() {
             "service rm",
             "swarm: 'swarm service rm' requires at least 1 argument",
             "swarm service rm",
-            " SERVICE [SERVICE...]",
+            " [OPTIONS] SERVICE [SERVICE...]",
         ),
         ("join", "swarm: 'swarm join' requires 1 argument", "swarm join", " [OPTIONS] HOST:PORT"),
         ("service foo", "swarm: unknown command: swarm service foo", "swarm service", ""),
@@ -180,8 +180,9 @@ fn help_version_and_completion_need_no_daemon() {
     assert_eq!(
         daemon.run("service rm --help"),
         CliOutput::ok(
-            "Usage:  swarm service rm SERVICE [SERVICE...]\n\nRemove one or more services\n\nAliases:\n  \
-             swarm service rm, swarm service remove\n"
+            "Usage:  swarm service rm [OPTIONS] SERVICE [SERVICE...]\n\nRemove one or more services\n\nAliases:\n  \
+             swarm service rm, swarm service remove\n\n\
+             Options:\n  -d, --detach   Do not wait until the tasks have stopped\n"
         )
     );
     assert_eq!(

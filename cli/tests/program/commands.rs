@@ -75,7 +75,7 @@ fn an_update_sends_the_version_and_keeps_unknown_fields() {
 fn commands_with_several_targets_continue_after_errors() {
     let daemon = daemon();
     assert_eq!(
-        daemon.run("service rm web nope agent nothing"),
+        daemon.run("service rm -d web nope agent nothing"),
         CliOutput {
             out: "web\nagent\n".into(),
             err: "Error response from daemon: service nope not found\nError response from daemon: service nothing not found\n".into(),

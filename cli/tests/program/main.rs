@@ -8,6 +8,7 @@ mod cluster_backups;
 mod command_line;
 mod commands;
 mod messages;
+mod removals;
 mod stacks;
 mod streams;
 mod support;

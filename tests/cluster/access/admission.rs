@@ -43,7 +43,7 @@ pub(super) fn operator_scales_any_service(cluster: &Cluster) -> Result<()> {
             .fails_with("'deploy'")?;
     }
     ensure!(inspect()? == before, "the operator changed a container");
-    admin(cluster, "swarm service rm mill_plain mill_full").map(drop)
+    admin(cluster, "swarm service rm -d mill_plain mill_full").map(drop)
 }
 
 pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
@@ -66,5 +66,5 @@ pub(super) fn routes_follow_grants(cluster: &Cluster) -> Result<()> {
     wait_for("HTTP/1.1 30")?;
     admin(cluster, "swarm stack revoke orchard --host orchard.test")?;
     wait_for("HTTP/1.1 404")?;
-    admin(cluster, "swarm update --proxy=off; swarm stack rm orchard").map(drop)
+    admin(cluster, "swarm update --proxy=off; swarm stack rm -d orchard").map(drop)
 }

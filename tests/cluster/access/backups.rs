@@ -29,7 +29,7 @@ pub(super) fn a_dump_needs_the_right_to_enter(cluster: &Cluster) -> Result<()> {
     ensure!(admin(cluster, find_marker)?.contains("marker"));
     expect_audit(cluster, "--stack vault", &["vault task.exec allowed"])?;
 
-    admin(cluster, "swarm service rm vault_db").map(drop)
+    admin(cluster, "swarm service rm -d vault_db").map(drop)
 }
 
 pub(super) fn a_volume_that_is_a_path_stays_out_of_reach(cluster: &Cluster) -> Result<()> {
@@ -71,13 +71,13 @@ pub(super) fn a_volume_that_is_a_path_stays_out_of_reach(cluster: &Cluster) -> R
     cluster.until("the refusal of the sidecar", TIMEOUT, || {
         admin(cluster, "swarm service ps --no-trunc attic_side | grep 'volume attic_files has a driver or driver options'")
     })?;
-    admin(cluster, "swarm service rm attic_side")?;
+    admin(cluster, "swarm service rm -d attic_side")?;
 
     user.run("swarm volume restore attic_data --as attic_rows; docker exec attic_db.1 true")?
         .ok()?;
     admin(
         cluster,
-        "swarm volume restore attic_files --as attic_copy; swarm service rm attic_web attic_db",
+        "swarm volume restore attic_files --as attic_copy; swarm service rm -d attic_web attic_db",
     )
     .map(drop)
 }
@@ -102,7 +102,7 @@ pub(super) fn a_reader_pauses_no_other_stack(cluster: &Cluster) -> Result<()> {
         .fails_with("a container outside the stack writes the data")?;
     user.run("swarm backup run audit_data")?.ok()?;
 
-    admin(cluster, "swarm service rm audit_reader teller_db").map(drop)
+    admin(cluster, "swarm service rm -d audit_reader teller_db").map(drop)
 }
 
 /// Returns the deployer of the stack.

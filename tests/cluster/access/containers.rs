@@ -74,7 +74,7 @@ pub(super) fn only_an_operator_enters_a_task(cluster: &Cluster) -> Result<()> {
         ensure!(!log.contains("hidden"), "{log}");
         Ok(())
     })?;
-    admin(cluster, "swarm service rm kiosk_app").map(drop)
+    admin(cluster, "swarm service rm -d kiosk_app").map(drop)
 }
 
 fn streams_and_files_pass(operator: &User<'_>) -> Result<()> {

@@ -29,7 +29,7 @@ pub(super) fn printed_command_grants(cluster: &Cluster) -> Result<()> {
 
     user.run("docker stack rm depot; swarm stack check -c depot.yml depot")?.ok()?;
     user.deploy("depot", &yaml)?.ok()?;
-    admin(cluster, "swarm stack revoke depot --port 8085; swarm stack rm depot")?;
+    admin(cluster, "swarm stack revoke depot --port 8085; swarm stack rm -d depot")?;
     user.deploy("depot", &yaml)?.fails_with("`swarm stack grant depot --port 8085`")?;
     expect_audit(
         cluster,

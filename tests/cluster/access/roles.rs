@@ -136,7 +136,7 @@ pub(super) fn foreign_stack_is_invisible(cluster: &Cluster) -> Result<()> {
     }
     user.run("swarm stack deploy -c chat.yml chat")?
         .fails_with("swarm user update news --stack-add chat")?;
-    admin(cluster, "swarm stack rm news chat").map(drop)
+    admin(cluster, "swarm stack rm -d news chat").map(drop)
 }
 
 pub(super) fn revocation_ends_streams(cluster: &Cluster) -> Result<()> {

@@ -113,7 +113,7 @@ pub(super) fn a_socket_has_the_rights_of_the_label(cluster: &Cluster) -> Result<
     operator.run("docker exec robot_bot.1 true")?.fails_with("has more rights")?;
     operator.run("docker cp robot_bot.1:/etc -")?.fails_with("has more rights")?;
 
-    admin(cluster, "swarm service rm robot_bot bystander")?;
+    admin(cluster, "swarm service rm -d robot_bot bystander")?;
     cluster.until("the removal of the sockets", TIMEOUT, || {
         ensure!(fs::read_dir(cluster.agent(WORKER).state_dir().join("task-sockets"))?.count() == 0);
         Ok(())

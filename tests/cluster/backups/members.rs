@@ -29,7 +29,7 @@ pub(super) fn the_backup_of_a_replica_restores_all_members(cluster: &Cluster) ->
     ensure!(snapshots.lines().count() == 1, "the target has the snapshots {snapshots}");
     let restored = for_each_member("cat rows")?;
     ensure!(restored == "222" || restored == "333", "the members have the rows {restored}");
-    admin(cluster, "swarm service rm members").map(drop)
+    admin(cluster, "swarm service rm -d members").map(drop)
 }
 
 /// Until the manager knows a replica, a backup reads the primary, with a freeze too brief for a

@@ -87,7 +87,7 @@ fn check_power_cut(cluster: &Cluster, database: &Database) -> Result<()> {
     cut_power_of_all(cluster)?;
 
     wait_for_script(cluster, service, database.after_cut)?;
-    admin(cluster, &format!("swarm stack rm {stack}")).map(drop)
+    admin(cluster, &format!("swarm stack rm -d {stack}")).map(drop)
 }
 
 fn wait_for_script(cluster: &Cluster, service: &str, script: &str) -> Result<()> {

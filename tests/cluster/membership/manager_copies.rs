@@ -46,7 +46,7 @@ fn copy_takes_no_worker(cluster: &Cluster) -> Result<()> {
     cluster.boot_copy(MANAGER, COPY)?;
     expect_findings(cluster, MANAGER, 1, &[&copy_is_named, "swarm leave --force"])?;
     expect_findings(cluster, COPY, 1, &["node h2 gets no session", "swarm leave --force"])?;
-    cluster.swarm(COPY, &["service", "rm", "production"])?.ok()?;
+    cluster.swarm(COPY, &["service", "rm", "--detach", "production"])?.ok()?;
 
     // The new agent has only its disk to judge the next hint.
     cluster.host(MANAGER).power_off()?;

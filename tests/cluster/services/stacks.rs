@@ -86,7 +86,7 @@ fn deploy_creates_all_objects(cluster: &Cluster) -> Result<()> {
 fn a_removed_stack_can_be_redeployed_at_once(cluster: &Cluster) -> Result<()> {
     let path = write_stack_files(cluster, FILE)?;
     for round in 0..3 {
-        let removed = cluster.swarm(1, &["stack", "rm", "shop"])?;
+        let removed = cluster.swarm(1, &["stack", "rm", "--detach", "shop"])?;
         ensure!(removed.code() == Some(0), "round {round}: {removed}");
         for kind in ["service", "secret", "config"] {
             expect_stdout(cluster.swarm(1, &[kind, "ls", "--quiet"])?, "")?;

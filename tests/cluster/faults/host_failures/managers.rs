@@ -195,7 +195,8 @@ pub(crate) fn host_is_killed(cluster: &Cluster) -> Result<()> {
         &json!({"/Spec/Name": "two-of-three", "/Spec/Mode/Replicated/Replicas": 2}),
     )?;
     expect_no_task_on_node(cluster, "three", 6, &node)?;
-    let removed = cluster.swarm(leader_host, &["service", "rm", "three", "two-of-three"])?;
+    let removed =
+        cluster.swarm(leader_host, &["service", "rm", "--detach", "three", "two-of-three"])?;
     removed.ok()?;
     wait_for_no_containers(cluster, &["three", "two-of-three"], TIMEOUT)
 }

@@ -31,7 +31,7 @@ pub(crate) fn partitioned(cluster: &Cluster) -> Result<()> {
     cluster.host(3).disconnect()?;
     let took = wait_for_tasks_off_node(cluster, "work", 6, &node, start)?;
     println!("tasks of a partitioned host run elsewhere after {took:?}");
-    swarm_stdout(cluster, "service rm ends")?;
+    swarm_stdout(cluster, "service rm --detach ends")?;
     ensure!(task_containers(cluster.host(3))? == there);
 
     let start = Instant::now();
@@ -86,7 +86,7 @@ pub(crate) fn without_power(cluster: &Cluster) -> Result<()> {
     cluster.host(2).power_off()?;
     let took = wait_for_tasks_off_node(cluster, "power", 4, &node, start)?;
     println!("tasks of a host without power run elsewhere after {took:?}");
-    swarm_stdout(cluster, "service rm power")?;
+    cluster.swarm(1, &["service", "rm", "power"])?.fails_with("their node is down: power.")?;
     boot(cluster, 2)?;
     wait_for_node_state(cluster, 2, "ready")?;
     wait_for_cleanup(cluster, 2, &["power"])
