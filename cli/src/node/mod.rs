@@ -73,11 +73,11 @@ pub(crate) async fn run(command: NodeCommand, invocation: &Invocation, cli: &Cli
         NodeCommand::Rm(args) => rm(&args, invocation, cli).await,
         NodeCommand::Promote(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            role::set_role(&args.args, swarm_types::Role::Manager, cli).await
+            role::promote(&args.args, cli).await
         }
         NodeCommand::Demote(args) => {
             invocation.at_least_one_arg(&args.args)?;
-            role::set_role(&args.args, swarm_types::Role::Worker, cli).await
+            role::demote(&args.args, cli).await
         }
     }
 }

@@ -1,45 +1,36 @@
 //! `node promote` and `node demote`.
 //!
 //! A promotion only stores the role, and the node then starts its manager and joins Raft. For
-//! example, a host with a full disk cannot do that, so `node promote` waits for the result.
+//! example, a host with a full disk cannot do that, so `node promote` waits for the result. A
+//! demotion takes effect when the leader has removed the node from Raft.
 
-use super::update::{read_node, write_node};
+use super::update::{StoredNode, read_node, write_node};
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, warn};
-use crate::wait::wait_for;
+use crate::wait::{poll, require, wait_for};
 use std::time::Duration;
 use swarm_types::{Node, NodeId, NodeState, Reachability, Role};
 
 /// Covers a new certificate, the start of the manager and an election. The copy of the state may
 /// take longer, but the new manager is reachable during it.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(90);
+/// Covers the handover of the leadership, and an election after it.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Sets the desired role of each node. Stops at the first error. After a promotion, waits until
-/// each node that was not down is a reachable manager.
-pub(super) async fn set_role(nodes: &[String], role: Role, cli: &Cli) -> CliResult {
+/// Stops at the first error. Then waits until each node that was not down is a reachable manager.
+pub(super) async fn promote(nodes: &[String], cli: &Cli) -> CliResult {
     let mut promoted = Vec::new();
     for name in nodes {
-        let mut node = read_node(name, cli).await?;
+        let node = read_node(name, cli).await?;
+        let id = node.id;
         let is_down = node.status.state == NodeState::Down;
+        let is_changed = store_role(name, node, Role::Manager, cli).await?;
 
         // The role may be stored already, because the operator repeats a promotion that timed out.
-        if role == Role::Manager && !is_down {
-            promoted.push((name.as_str(), node.id));
-        }
-        if node.spec.get("Role").and_then(serde_json::Value::as_str) == Some(role.as_str()) {
-            print_line(&format!("Node {} is already a {role}.", node.id))?;
-            continue;
-        }
-
-        node.spec.insert("Role".to_owned(), role.as_str().into());
-        write_node(&node, None, cli).await?;
-
-        print_line(&match role {
-            Role::Manager => format!("Node {name} promoted to a manager in the swarm."),
-            Role::Worker => format!("Manager {name} demoted in the swarm."),
-        })?;
-        if role == Role::Manager && is_down {
+        if !is_down {
+            promoted.push((name.as_str(), id));
+        } else if is_changed {
             warn(&format!(
                 "Node {name} is down and becomes a manager when it returns. `swarm info` on that \
                  host names the cause, such as a wrong clock."
@@ -48,6 +39,86 @@ pub(super) async fn set_role(nodes: &[String], role: Role, cli: &Cli) -> CliResu
     }
 
     wait_until_reachable(&promoted, cli).await
+}
+
+/// Stops at the first error. Then waits until no node is a member of Raft, so that `node rm` works.
+///
+/// The manager that serves this client comes last, because it reports nothing afterwards.
+pub(super) async fn demote(nodes: &[String], cli: &Cli) -> CliResult {
+    let own_id = cli.api.swarm_info().await?.node_id;
+
+    let mut demoted = Vec::new();
+    let mut own_name = None;
+    for name in nodes {
+        let node = read_node(name, cli).await?;
+        if node.id.as_str() == own_id {
+            own_name = Some(name);
+        } else {
+            demoted.push((name.as_str(), node.id));
+            store_role(name, node, Role::Worker, cli).await?;
+        }
+    }
+    wait_until_demoted(&demoted, cli).await?;
+
+    let Some(name) = own_name else { return Ok(()) };
+    store_role(name, read_node(name, cli).await?, Role::Worker, cli).await?;
+    wait_until_own_manager_stops(name, cli).await
+}
+
+/// Returns whether the node had another role.
+async fn store_role(name: &str, mut node: StoredNode, role: Role, cli: &Cli) -> CliResult<bool> {
+    if node.spec.get("Role").and_then(serde_json::Value::as_str) == Some(role.as_str()) {
+        print_line(&format!("Node {} is already a {role}.", node.id))?;
+        return Ok(false);
+    }
+
+    node.spec.insert("Role".to_owned(), role.as_str().into());
+    write_node(&node, None, cli).await?;
+
+    print_line(&match role {
+        Role::Manager => format!("Node {name} promoted to a manager in the swarm."),
+        Role::Worker => format!("Manager {name} demoted in the swarm."),
+    })?;
+    Ok(true)
+}
+
+async fn wait_until_demoted(demoted: &[(&str, NodeId)], cli: &Cli) -> CliResult {
+    let result = poll(DEMOTION_TIMEOUT, async || {
+        let mut problems = Vec::new();
+        for (name, id) in demoted {
+            // Another client may have removed the node meanwhile.
+            let node: Option<Node> = cli.api.find(&format!("/nodes/{id}")).await?;
+            if node.is_some_and(|node| node.manager_status.is_some()) {
+                problems.push(CliError::new(format!("node {name} has not left the managers")));
+            }
+        }
+        CliError::join(problems)
+    })
+    .await;
+
+    result.map_err(|error| explain_pending_demotion(&error))
+}
+
+async fn wait_until_own_manager_stops(name: &str, cli: &Cli) -> CliResult {
+    // The port for users closes with its manager, and a client cannot tell that from an outage.
+    if cli.tls_address.is_some() {
+        return Ok(());
+    }
+
+    let result = poll(DEMOTION_TIMEOUT, async || {
+        let is_manager = cli.api.swarm_info().await?.control_available;
+        require(!is_manager, format!("node {name} has not left the managers"))
+    })
+    .await;
+
+    result.map_err(|error| explain_pending_demotion(&error))
+}
+
+fn explain_pending_demotion(error: &CliError) -> CliError {
+    CliError::new(format!(
+        "{error}\nThe role is stored, and the leader keeps trying. It needs a majority of the \
+         remaining managers, which `swarm node ls` shows."
+    ))
 }
 
 async fn wait_until_reachable(promoted: &[(&str, NodeId)], cli: &Cli) -> CliResult {

@@ -86,3 +86,28 @@ fn a_detached_removal_reads_no_task() {
         assert_eq!(count_requests(&daemon, "GET /tasks"), 0, "{line}");
     }
 }
+
+#[test]
+fn a_demotion_returns_when_the_node_has_left_the_managers() {
+    let reads = AtomicU32::new(0);
+    let by_id = format!("GET /nodes/{}", id('y'));
+    let polled = by_id.clone();
+    let daemon = FakeDaemon::new(move |request: &Request| {
+        let manager = node('y', "host-2", json!({"Reachability": "reachable"}));
+        let response = match request.route.as_str() {
+            "GET /info" => json!({"Swarm": {"NodeID": id('x'), "NodeAddr": "10.0.0.1",
+                "LocalNodeState": "active", "ControlAvailable": true, "Error": "",
+                "RemoteManagers": null}}),
+            route if route == polled && reads.fetch_add(1, Ordering::SeqCst) >= 2 => {
+                node('y', "host-2", Value::Null)
+            }
+            _ => manager,
+        };
+        Some((200, response.to_string()))
+    });
+
+    let run = daemon.run("node demote host-2");
+
+    assert_eq!(run, CliOutput::ok("Manager host-2 demoted in the swarm.\n"));
+    assert_eq!(count_requests(&daemon, &by_id), 3);
+}
