@@ -15,6 +15,8 @@ use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// 128 + SIGINT. The old root is trusted until the rotation has finished.
+const INTERRUPTED: u8 = 130;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct CaArgs {
@@ -117,10 +119,7 @@ pub(super) async fn run(args: &CaArgs, invocation: &Invocation, cli: &Cli) -> Cl
         return Ok(());
     }
 
-    match until_rotated(args.quiet.unwrap_or_default(), cli).await? {
-        Some(swarm) => show(&swarm),
-        None => Ok(()),
-    }
+    show(&until_rotated(args.quiet.unwrap_or_default(), cli).await?)
 }
 
 fn show(swarm: &Swarm) -> CliResult {
@@ -131,9 +130,9 @@ fn show(swarm: &Swarm) -> CliResult {
     print_line(root)
 }
 
-/// Waits for the rotation to finish. Returns `None` on SIGINT; the rotation then continues in the
+/// Waits for the rotation to finish. Fails on SIGINT; the rotation then continues in the
 /// cluster.
-async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
+async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Swarm> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
 
@@ -149,7 +148,7 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
         if !swarm.root_rotation_in_progress
             && nodes.iter().all(|node| trusts(&swarm.tls_info, node))
         {
-            return Ok(Some(swarm));
+            return Ok(swarm);
         }
 
         tokio::select! {
@@ -161,7 +160,7 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Option<Swarm>> {
                          Use `swarm node ls` to check progress.\n",
                     )?;
                 }
-                return Ok(None);
+                return Err(CliError::silent(INTERRUPTED));
             }
         }
     }
