@@ -22,7 +22,8 @@ pub(crate) struct UpdatePolicyFlags {
     /// Duration after each task update to monitor for failure (ns|us|ms|s|m|h) (default 5s)
     #[arg(long, value_name = "duration", value_parser = parse::duration)]
     update_monitor: Option<Nanos>,
-    /// Action on update failure ("pause", "continue", "rollback") (default "pause")
+    /// Action on update failure ("pause", "continue", "rollback"); a service that names none rolls
+    /// back, or pauses if it has data
     #[arg(long, value_name = "string", value_parser = parse::api_enum::<FailureAction>)]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update (default 0)
@@ -132,7 +133,7 @@ impl PolicyValues {
     }
 
     /// Applies the flags that are set, starting from Docker's defaults if `config` is `None`. Does
-    /// nothing if no flag is set.
+    /// nothing if no flag is set. The default of the failure action is left to the manager.
     pub(crate) fn merge(self, config: &mut Option<UpdateConfig>) {
         if !self.is_set() {
             return;
@@ -141,7 +142,6 @@ impl PolicyValues {
         let config = config.get_or_insert_with(|| UpdateConfig {
             parallelism: 1,
             monitor: Some(MONITOR),
-            failure_action: Some(FailureAction::Pause),
             order: Some(UpdateOrder::StopFirst),
             ..UpdateConfig::default()
         });

@@ -419,9 +419,9 @@ fn conflicting_updates_fail_with_docker_messages() {
 }
 
 #[test]
-fn update_policies_begin_with_dockers_defaults() {
+fn update_policies_begin_with_dockers_defaults_and_name_no_failure_action() {
     let defaults = |key: &str, value: Value| {
-        let mut config = json!({"Parallelism": 1, "Monitor": 5_000_000_000_u64, "FailureAction": "pause", "MaxFailureRatio": 0,
+        let mut config = json!({"Parallelism": 1, "Monitor": 5_000_000_000_u64, "MaxFailureRatio": 0,
             "Order": "stop-first"});
         config[key] = value;
         config

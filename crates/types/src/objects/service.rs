@@ -137,7 +137,7 @@ pub struct UpdateConfig {
     /// The pause between the replacements of two slots.
     #[serde(skip_serializing_if = "is_default")]
     pub delay: Nanos,
-    /// `None` means pause.
+    /// With `None`, an update rolls back unless the service has data, and a rollback pauses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure_action: Option<FailureAction>,
     /// The time for which each new task is monitored. `None` or zero is 5 s.

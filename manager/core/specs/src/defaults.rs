@@ -36,6 +36,9 @@ pub fn duration(nanos: Option<Nanos>) -> Option<Duration> {
 }
 
 /// Returns the spec with every default filled in, as `inspect` shows it.
+///
+/// An update gets no failure action, because its default depends on the data of the service.
+/// docker-py writes this spec back, which would name the action.
 #[must_use]
 pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec =
@@ -47,9 +50,12 @@ pub fn insert_defaults(spec: &ServiceSpec) -> ServiceSpec {
                 parallelism: UPDATE_PARALLELISM,
                 ..UpdateConfig::default()
             });
-            config.failure_action.get_or_insert(FailureAction::Pause);
             config.monitor.get_or_insert(nanos(UPDATE_MONITOR));
             config.order.get_or_insert(UpdateOrder::StopFirst);
+        }
+
+        if let Some(rollback) = &mut spec.rollback_config {
+            rollback.failure_action.get_or_insert(FailureAction::Pause);
         }
     }
 
@@ -150,14 +156,12 @@ mod tests {
             (RestartCondition::Any, Some(5_000_000_000), Some(0), None)
         );
         let update = full.update_config.expect("kept");
-        assert_eq!(
-            (update.parallelism, update.monitor, update.failure_action),
-            (0, Some(7), Some(FailureAction::Pause))
-        );
+        assert_eq!((update.parallelism, update.monitor, update.failure_action), (0, Some(7), None));
         let rollback = full.rollback_config.expect("inserted");
         assert_eq!(
             (rollback.parallelism, rollback.monitor, rollback.order),
             (1, Some(5_000_000_000), Some(UpdateOrder::StopFirst))
         );
+        assert_eq!(rollback.failure_action, Some(FailureAction::Pause));
     }
 }

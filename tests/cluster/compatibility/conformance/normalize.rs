@@ -36,7 +36,8 @@ impl Side {
 
     /// Normalizes human-readable output, whose column widths depend on the contents.
     pub(crate) fn normalize_text(&self, text: &str) -> String {
-        let lines = text.lines().map(|line| columns(&self.normalize_words(line)));
+        let lines =
+            text.lines().map(|line| columns(&self.normalize_words(without_default_action(line))));
         lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
     }
 
@@ -53,7 +54,12 @@ impl Side {
                 }
                 Value::Array(items)
             }
-            Value::Object(fields) => {
+            Value::Object(mut fields) => {
+                // Docker shows its default. We show none, because ours depends on the data.
+                if let Some(Value::Object(config)) = fields.get_mut("UpdateConfig") {
+                    config.entry("FailureAction").or_insert_with(|| "pause".into());
+                }
+
                 let field = |(name, value): (String, Value)| {
                     let any = ARBITRARY_FIELDS.contains(&name.as_str())
                         || (name == "Index" && value.as_u64().is_some_and(|index| index > 1));
@@ -99,6 +105,11 @@ impl Side {
         normalized.pop();
         normalized
     }
+}
+
+/// Removes `pause` from the failure action of `inspect --pretty`, where we show no default.
+fn without_default_action(line: &str) -> &str {
+    if line.starts_with(" On failure:") { line.trim_end_matches("pause") } else { line }
 }
 
 /// Removes the task's error, which we append to Docker's message for a paused update.

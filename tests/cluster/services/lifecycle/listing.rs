@@ -223,7 +223,7 @@ pub(crate) fn inspect(cluster: &Cluster) -> Result<()> {
         "/Spec/TaskTemplate/RestartPolicy/Delay": 5_000_000_000_u64,
         "/Spec/TaskTemplate/ContainerSpec/StopGracePeriod": 10_000_000_000_u64,
         "/Spec/UpdateConfig/Parallelism": 1,
-        "/Spec/UpdateConfig/FailureAction": "pause",
+        "/Spec/RollbackConfig/FailureAction": "pause",
         "/Spec/UpdateConfig/Order": "stop-first",
         "/Spec/EndpointSpec/Mode": "vip",
     });
