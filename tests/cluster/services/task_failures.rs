@@ -280,7 +280,8 @@ fn attempts_are_limited(cluster: &Cluster) -> Result<()> {
 }
 
 fn crash_loop_in_place_fails_the_commands(cluster: &Cluster) -> Result<()> {
-    let flags = "--no-resolve-image --label swarm.restart=in-place --update-monitor 20s";
+    let flags = "--no-resolve-image --label swarm.restart=in-place --update-monitor 20s \
+                 --update-failure-action pause";
     let line = format!("service create --name looping --restart-delay 1s {flags} {EXIT} 1 3");
     expect_failure(cluster, &line, 1, "the cluster keeps restarting it")?;
 

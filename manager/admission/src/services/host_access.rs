@@ -6,6 +6,7 @@
 
 use crate::{ApiError, status::ApiResult};
 use std::collections::BTreeSet;
+use swarm_planner::pending_rollbacks::pending_rollback;
 use swarm_specs::predicates::is_stop_final;
 use swarm_state::{Guard, Key, Service, State, Table};
 use swarm_types::{
@@ -103,8 +104,9 @@ fn active_labels<'a>(state: &'a State, service: &'a Service) -> impl Iterator<It
     let update_config = service.current.spec.update_config.as_ref();
     let rolls_back_on_failure =
         update_config.is_some_and(|config| config.failure_action == Some(FailureAction::Rollback));
-    let fallback =
-        if may_still_fail && rolls_back_on_failure { service.previous.as_ref() } else { None };
+    let may_return =
+        may_still_fail && rolls_back_on_failure || pending_rollback(state, service).is_some();
+    let fallback = if may_return { service.previous.as_ref() } else { None };
     let specs = service.active_specs().chain(fallback);
 
     let live = state

@@ -8,7 +8,8 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{
-    autoscale::restored_count, canary::canary_count, pending_rollbacks::pending_rollback,
+    autoscale::restored_count, canary::canary_count, orchestrator::may_roll_back,
+    pending_rollbacks::pending_rollback,
 };
 use swarm_specs::{
     SpecConstraints,
@@ -16,7 +17,7 @@ use swarm_specs::{
 };
 use swarm_state::{Key, Object, Service, State};
 use swarm_types::{
-    FailureAction, ServiceSpec, TaskSpec, TaskState,
+    ServiceSpec, TaskSpec, TaskState,
     access::{Amounts, QuotaResource, StackPolicy},
     autoscale::AutoscalePolicy,
     canary::CanaryPolicy,
@@ -404,8 +405,7 @@ fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<Servic
     let count = restored_count(previous, service)?;
 
     let starts_update = state.service(service.id)?.current.template != service.current.template
-        && service.current.spec.update_config.as_ref()?.failure_action
-            == Some(FailureAction::Rollback);
+        && may_roll_back(service);
     if !starts_update && pending_rollback(state, service).is_none() {
         return None;
     }

@@ -45,7 +45,8 @@
 //!   passes its phases (`phase.rs`). `stop.rs` decides whether a task stops, for all causes.
 //! - `orchestrator/quorum/`: whether a service can spare a member now. `quorum.rs` asks that for a
 //!   command.
-//! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back.
+//! - `orchestrator/update/`: when an update starts, completes, pauses or rolls back. `policy.rs`
+//!   chooses the failure action for a spec that names none.
 //! - `allocator/`: subnets, addresses, VIPs and ingress ports; `accounting/quarantine.rs` makes the
 //!   addresses of a removed node's tasks the last choice for a day. `lost_holders.rs` says which
 //!   addresses of a node that is down may go to others. `slot_addresses.rs` decides when a task

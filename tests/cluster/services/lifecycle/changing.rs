@@ -158,25 +158,22 @@ pub(crate) fn update_of_an_update(cluster: &Cluster) -> Result<()> {
     remove(cluster, &["twice"])
 }
 
-/// An update to a missing image stops no task, and the next update succeeds.
+/// An update to a missing image stops no task, and rolls back.
 pub(crate) fn update_that_fails(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name stops --replicas 3 --restart-delay 1s {WEB_1}"))?;
     let before = texts_at(&cluster.wait_running("stops", 3, TIMEOUT)?, "/ID");
     let line = "service update --no-resolve-image --image swarm-test/nowhere:1 stops";
-    let reason =
-        "service update paused: update paused due to failure or early termination of a task: ";
-    expect_failure(cluster, line, 1, reason)?;
-    let expected = json!({"/UpdateStatus/State": "paused"});
-    expect_fields(&service(cluster, "stops")?, &expected)?;
+    expect_failure(cluster, line, 1, "service stops was not updated: update rolled back")?;
+    let expected = json!({
+        "/UpdateStatus/State": "rollback_completed",
+        "/Spec/TaskTemplate/ContainerSpec/Image": WEB_1,
+    });
+    cluster
+        .until("the rollback", TIMEOUT, || expect_fields(&service(cluster, "stops")?, &expected))?;
     let kept = texts_at(&cluster.wait_running("stops", 3, TIMEOUT)?, "/ID");
     ensure!(kept == before, "{}", format_tasks(cluster, "stops")?);
     let errors = swarm_stdout(cluster, "service ps --no-trunc --format {{.Error}} stops")?;
     ensure!(errors.contains("No such image: swarm-test/nowhere:1"), "{errors}");
-    update(cluster, "stops", &format!("--image {WEB_1}"))?;
-    let after = texts_at(&cluster.wait_running("stops", 3, TIMEOUT)?, "/ID");
-    let completed = json!({"/UpdateStatus/State": "completed"});
-    cluster.until("the end", TIMEOUT, || expect_fields(&service(cluster, "stops")?, &completed))?;
-    ensure!(after.len() == 3, "{}", format_tasks(cluster, "stops")?);
     remove(cluster, &["stops"])
 }
 

@@ -12,7 +12,8 @@ const FAST: &str =
     "--update-monitor 500ms --rollback-monitor 300ms --stop-grace-period 1s --restart-delay 0s";
 
 pub(crate) fn pause(cluster: &Cluster) -> Result<()> {
-    create(cluster, &format!("--name paused --replicas 2 {FAST} --restart-delay 60s {WEB_1}"))?;
+    let flags = "--update-failure-action pause --restart-delay 60s";
+    create(cluster, &format!("--name paused --replicas 2 {FAST} {flags} {WEB_1}"))?;
     cluster.wait_running("paused", 2, TIMEOUT)?;
     let before = running_task_ids(cluster, "paused")?;
     update(cluster, "paused", &format!("--image {MISSING_IMAGE}"))?;

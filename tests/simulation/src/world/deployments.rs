@@ -32,11 +32,13 @@ struct Images {
     migrate: &'static str,
     web: &'static str,
     worker: &'static str,
+    /// What a failure takes back: the `stack`, or only the `service`.
+    rollback: &'static str,
 }
 
 impl Images {
     fn all(image: &'static str) -> Self {
-        Self { db: image, migrate: image, web: image, worker: image }
+        Self { db: image, migrate: image, web: image, worker: image, rollback: "stack" }
     }
 
     fn to_request(self) -> Value {
@@ -75,7 +77,7 @@ impl Images {
             ),
             service("worker", self.worker, Some(1), json!([])),
         ];
-        json!({ "Stack": { "Services": services }, "Rollback": "stack" })
+        json!({ "Stack": { "Services": services }, "Rollback": self.rollback })
     }
 }
 
@@ -124,14 +126,25 @@ pub(super) fn check_deployment(world: &mut World) -> Result<(), String> {
     deploy(world, Images::all(OLD), 1, 0, |_| Ok(()))?;
     require_revision(world, OLD)?;
     let good = Images::all(NEW);
-    let images = [good, Images { migrate: BROKEN, ..good }, Images { worker: BROKEN, ..good }]
-        [world.rng.below(3)];
+    let cases = [
+        good,
+        Images { migrate: BROKEN, ..good },
+        Images { worker: BROKEN, ..good },
+        Images { worker: BROKEN, rollback: "service", ..good },
+    ];
+    let images = cases[world.rng.below(cases.len())];
     let mut trace = DeploymentTrace::default();
     let outcome = deploy(world, images, 2, CRASHES_MAX, |state| trace.check(state))?;
     let is_broken = images.migrate == BROKEN || images.worker == BROKEN;
     match outcome {
         Outcome::Succeeded if !is_broken => require_revision(world, NEW),
         Outcome::RolledBack if is_broken || trace.has_lost_node => require_revision(world, OLD),
+        // The worker names no failure action, and has no data.
+        Outcome::Failed if images.rollback == "service" => {
+            let has_returned = |world: &World| running_images(&world.newest, "worker") == [OLD];
+            world.until(HEAL_TIMEOUT, "the failed update leaves the worker down", has_returned)?;
+            world.converge()
+        }
         _ => Err(format!(
             "the deployment has a wrong verdict: {:?}",
             world.newest.stacks().named(STACK)

@@ -171,6 +171,7 @@ async fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
     allowed(
         deployer
             .update("shop_x", "", |spec| {
+                let spec = with(spec, "/UpdateConfig/FailureAction", json!("pause"));
                 with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(10 << 20))
             })
             .await,

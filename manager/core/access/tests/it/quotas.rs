@@ -108,12 +108,24 @@ fn a_service_holds_what_its_automatic_rollback_needs() {
 }
 
 #[test]
+fn a_service_that_names_no_failure_action_holds_its_rollback_too() {
+    let mut world = World::new();
+    world.set_quota("replicas", 6);
+    world.run(&with(service("shop_x"), REPLICAS, 6));
+
+    world.store(&with(service("shop_x"), "Image", "nginx:2"));
+
+    assert_denied(check_scaling(&world, "shop_y", 1), "needs 7");
+}
+
+#[test]
 fn a_lower_limit_frees_the_quota_only_when_the_old_task_stops() {
     let mut world = World::new();
     world.set_quota("memory", 1100 << 20);
     let task = world.run(&service("shop_x"));
 
-    world.store(&with(service("shop_x"), "/TaskTemplate/Resources/Limits/MemoryBytes", 10 << 20));
+    let pausing = with(service("shop_x"), "/UpdateConfig/FailureAction", "pause");
+    world.store(&with(pausing, "/TaskTemplate/Resources/Limits/MemoryBytes", 10 << 20));
     assert_denied(check_scaling(&world, "shop_y", 2), "needs 1546MiB");
 
     world.put(Object::Task(task.with(|task| task.desired_state = TaskState::Shutdown).into()));

@@ -22,7 +22,8 @@ fn a_failure_is_prompt_and_the_same_file_tries_again() {
     for (old, new, reason) in [
         ("db=1", "web=bad x3", "exit 1"),
         ("db=1", "web=bad x3 once", "exit 1"),
-        ("web=1 x3", "web=bad x3", "update paused"),
+        ("web=1 x3", "web=bad x3 pauses", "update paused"),
+        ("web=1 x3", "web=bad x3", "update rolled back"),
         ("web=1 x3", "web=bad x3 reverts", "update rolled back"),
     ] {
         let mut world = World::deployed(old);
@@ -55,10 +56,22 @@ fn a_failure_is_prompt_and_the_same_file_tries_again() {
 }
 
 #[test]
+fn a_failed_update_returns_only_to_a_spec_that_has_not_failed() {
+    for (old, expected) in [("web=1", "web=1"), ("web=unhealthy", "web=bad")] {
+        let mut world = World::new();
+        world.deploy(old);
+
+        assert!(world.deploy("web=bad").starts_with("failed"), "{old}");
+
+        assert_eq!(world.images(), expected);
+    }
+}
+
+#[test]
 fn retries_of_a_paused_update_take_no_further_replica() {
     let mut world = World::deployed("web=1 x3");
     for _ in 0..3 {
-        assert!(world.deploy("web=unhealthy x3").starts_with("failed"));
+        assert!(world.deploy("web=unhealthy x3 pauses").starts_with("failed"));
         assert_eq!(world.running("web"), ["1", "1"]);
     }
 }
@@ -238,7 +251,7 @@ fn a_migration_outlasts_a_short_absence_of_its_node() {
 #[test]
 fn the_doctor_advises_a_rollback_only_after_a_success() {
     for (mut world, has_succeeded) in [(World::new(), false), (World::deployed("web=1"), true)] {
-        assert!(world.deploy("web=unhealthy").starts_with("failed"));
+        assert!(world.deploy("web=unhealthy pauses").starts_with("failed"));
         let view = &world.view();
         let now = world.state.stacks().named("shop").unwrap().deployment.progressed_at;
         let problems = swarm_health::find_problems(&swarm_health::Observations {
@@ -340,13 +353,13 @@ fn a_deployment_does_not_succeed_between_two_crashes_of_an_earlier_loop() {
 #[test]
 fn the_failure_that_has_paused_an_update_counts_for_the_next_deployment() {
     let mut world = World::deployed("db=1");
-    world.start("db=2", Service);
+    world.start("db=2 pauses", Service);
     world.run_until(|world| world.running("db") == ["2"]);
     world.report("db", TaskState::Failed, "exit 1");
     assert!(world.finish().starts_with("failed service db: update paused"));
     world.run_until(|world| world.running("db") == ["2"]);
 
-    world.start("db=2", Service);
+    world.start("db=2 pauses", Service);
     world.run_for(12);
 
     assert!(!world.is_finished());

@@ -87,6 +87,9 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "reverts" => {
                     spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "rollback"})
                 }
+                "pauses" => {
+                    spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "pause"})
+                }
                 "continues" => {
                     spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"})
                 }

@@ -156,7 +156,9 @@ fn a_paused_update_hides_neither_an_outage_nor_its_end() {
     leader.world.deploy("db", "app", replicas(1));
     leader.run(20);
     leader.world.error = Some("task: non-zero exit (1)");
-    leader.world.deploy("db", "crash", replicas(1));
+    let mut pausing = replicas(1);
+    pausing["UpdateConfig"]["FailureAction"] = "pause".into();
+    leader.world.deploy("db", "crash", pausing);
     leader.run(10);
     leader.world.error = None;
     leader.run(3600);

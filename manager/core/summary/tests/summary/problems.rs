@@ -250,7 +250,9 @@ fn a_global_service_without_a_node_is_a_problem() {
 fn a_paused_update_suggests_a_rollback() {
     let mut world = World::with_nodes(1);
     for image in ["app", "missing"] {
-        world.deploy("web", image, replicas(3));
+        let mut spec = replicas(3);
+        spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "pause"});
+        world.deploy("web", image, spec);
         world.run(10);
     }
     assert_eq!(

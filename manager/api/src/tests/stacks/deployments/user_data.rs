@@ -286,6 +286,26 @@ async fn a_failed_update_pauses_instead_of_restoring_a_revoked_grant() {
 }
 
 #[tokio::test]
+async fn the_default_rollback_gives_a_deployer_no_privileged_spec_of_an_admin() {
+    for is_privileged in [false, true] {
+        let (world, deployer) = shop().await;
+        let web = if is_privileged { read_only(service("shop_web")) } else { service("shop_web") };
+        allowed(world.post("/services/create", &web).await);
+        world.task(1, stored(&world, "shop_web").id, 1, Some(2)).await;
+        let broken = with_container(service("shop_web"), "Image", json!("broken:1"));
+        allowed(deployer.update("shop_web", "", |_| broken).await);
+
+        run_planner(&world, 0).await;
+        report(&world, TaskState::Failed).await;
+        run_planner(&world, 0).await;
+
+        let web = stored(&world, "shop_web");
+        let states = (web.is_paused(), web.is_rolled_back());
+        assert_eq!(states, (is_privileged, !is_privileged), "{:?}", web.update);
+    }
+}
+
+#[tokio::test]
 async fn a_canary_with_a_revoked_grant_is_not_promoted() {
     let (world, deployer) = shop().await;
     grant(&world, BIND).await;

@@ -5,7 +5,11 @@
 //! the last replica, so the replicas keep their slots and the service never has fewer tasks than in
 //! an update without a canary.
 
-use super::verdict::{early_exit_reason, overdue_reason};
+use super::{
+    policy::failure_action,
+    sidecar_crashes::find_sidecar_crash,
+    verdict::{early_exit_reason, overdue_reason},
+};
 use crate::{
     canary::{canary_count, canary_policy, roll_back_canary},
     orchestrator::{
@@ -18,7 +22,7 @@ use swarm_specs::predicates::{awaits_verdict, ended_by_itself, is_desired};
 use swarm_types::{FailureAction, UpdateState};
 
 /// Rolls back if the slot's canary task has ended, has crashed, does not start or stays unhealthy.
-/// A manual canary does so only if its failure action says `rollback`.
+/// A crash of its sidecar counts too. A manual canary rolls back only if its spec names that action.
 pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let service = pass.service();
     let Some(policy) = canary_policy(&service) else { return };
@@ -27,7 +31,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 
     let settings = UpdateSettings::of(&service);
-    if policy.auto_after.is_none() && settings.failure_action != FailureAction::Rollback {
+    let action = failure_action(pass.planning.state, &service);
+    if policy.auto_after.is_none() && action != FailureAction::Rollback {
         return;
     }
 
@@ -43,6 +48,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         early_exit_reason(&task)
     } else if let Some(crash) = task.last_crash() {
         early_exit_reason(&crash)
+    } else if let Some(reason) = find_sidecar_crash(pass, &task) {
+        reason
     } else if settings.is_overdue(&task, pass.planning) {
         overdue_reason(pass, &task, settings)
     } else {

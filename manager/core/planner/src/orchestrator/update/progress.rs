@@ -90,7 +90,7 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
 
     match stuck.or_else(|| stall_reason(pass, &slots, settings).map(FailureReason::without_task)) {
         // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
-        Some(reason) => pause_or_roll_back(pass, &reason, settings),
+        Some(reason) => pause_or_roll_back(pass, &reason),
         None => {
             let is_open = is_open || awaits_late_task(pass, settings);
             complete_after_monitor(pass, is_open, settings);

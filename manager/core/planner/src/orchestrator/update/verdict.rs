@@ -3,6 +3,8 @@
 use super::{
     dependencies::missing_dependencies,
     late_tasks::{is_late_task, is_unhealthy},
+    policy::{failure_action, named_failure_action},
+    sidecar_crashes::find_sidecar_crash,
 };
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
@@ -34,7 +36,7 @@ pub(super) struct FailureReason {
 }
 
 impl FailureReason {
-    fn of_task(task: &Task, text: String) -> Self {
+    pub(super) fn of_task(task: &Task, text: String) -> Self {
         Self { task: Some(task.id), text }
     }
 
@@ -58,7 +60,7 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
             return;
         }
         let settings = UpdateSettings::of(&service);
-        if settings.failure_action == FailureAction::Continue {
+        if named_failure_action(&service) == Some(FailureAction::Continue) {
             return;
         }
 
@@ -77,7 +79,10 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         let reason = match early_end {
             Some(ended) => early_exit_reason(&ended),
             None if is_overdue && !is_excluded(pass, key) => overdue_reason(pass, task, settings),
-            None => continue,
+            None => match find_sidecar_crash(pass, task) {
+                Some(reason) => reason,
+                None => continue,
+            },
         };
 
         if is_own || is_late_task(pass, task) {
@@ -156,25 +161,22 @@ fn record_failure(
         return pass.edit_service(|service| service.rollout = Some(rollout));
     }
 
-    pause_or_roll_back(pass, reason, settings);
+    pause_or_roll_back(pass, reason);
 }
 
 /// Starts a rollback if the failure action requests one and it is possible. Otherwise pauses the
 /// update until the operator changes the service.
-pub(super) fn pause_or_roll_back(
-    pass: &mut ServicePass<'_, '_>,
-    reason: &FailureReason,
-    settings: UpdateSettings,
-) {
+pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &FailureReason) {
     let now = pass.planning.now;
     let admission = pass.planning.admission;
     let state = pass.planning.state;
     let FailureReason { task: failed_task, text: reason } = reason;
+    let action = failure_action(state, &pass.service());
 
     pass.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
-        let should_roll_back = settings.failure_action == FailureAction::Rollback && !rolling_back;
+        let should_roll_back = action == FailureAction::Rollback && !rolling_back;
         let obstacle =
             if should_roll_back { rollback_obstacle(state, admission, service) } else { None };
         let previous =
@@ -235,7 +237,10 @@ fn rollback_obstacle(state: &State, admission: SpecAdmission, service: &Service)
         return Some(format!("it cannot be rolled back without {}", missing.join(", ")));
     }
 
-    let refusal = admission.check(state, &restored).err()?;
+    let refusal = admission
+        .check(state, &restored)
+        .and_then(|()| (admission.check_fallback)(state, &service.current, &restored))
+        .err()?;
     Some(format!("it cannot be rolled back: {refusal}"))
 }
 

@@ -1,5 +1,6 @@
 //! Tests rolling updates.
 
+mod default_action;
 mod late_tasks;
 mod rollbacks;
 mod second_writes;
@@ -16,6 +17,14 @@ fn configure(edit: impl FnOnce(&mut UpdateConfig)) -> impl FnOnce(&mut ServiceSp
                 .get_or_insert_with(|| UpdateConfig { parallelism: 1, ..UpdateConfig::default() }),
         )
     }
+}
+
+/// Like [`configure`], with the failure action `pause`.
+pub(crate) fn pausing(edit: impl FnOnce(&mut UpdateConfig)) -> impl FnOnce(&mut ServiceSpec) {
+    configure(|config| {
+        config.failure_action = Some(FailureAction::Pause);
+        edit(config);
+    })
 }
 
 fn seconds(seconds: i64) -> Nanos {
@@ -121,7 +130,7 @@ fn start_first_stops_the_old_task_when_the_new_one_runs() {
 #[test]
 fn start_first_keeps_the_old_task_when_the_new_one_fails() {
     let mut world = World::with_nodes(2)
-        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .service_with("web", 2, pausing(|c| c.order = Some(UpdateOrder::StartFirst)))
         .settled();
     world.image("web", "broken");
     world.step();
@@ -227,8 +236,8 @@ fn a_change_of_published_ports_replaces_tasks() {
 }
 
 #[test]
-fn too_many_failures_pause_the_update_by_default() {
-    let mut world = World::with_nodes(3).service("web", 3).settled();
+fn the_action_pause_leaves_the_other_slots_alone() {
+    let mut world = World::with_nodes(3).service_with("web", 3, pausing(|_| {})).settled();
     world.image("web", "broken");
     world.step();
     let task = world.newest("web.1").id;
@@ -262,7 +271,7 @@ fn too_many_failures_pause_the_update_by_default() {
 #[test]
 fn an_early_end_counts_only_within_the_monitor() {
     let mut world = World::with_nodes(1)
-        .service_with("web", 3, configure(|c| c.monitor = Some(seconds(8))))
+        .service_with("web", 3, pausing(|c| c.monitor = Some(seconds(8))))
         .settled();
     world.image("web", "image:2");
     world.settle();
@@ -282,7 +291,7 @@ fn an_early_end_counts_only_within_the_monitor() {
 #[test]
 fn failures_up_to_the_ratio_are_tolerated_and_with_continue_all_are() {
     let mut world = World::with_nodes(1)
-        .service_with("web", 4, configure(|c| c.max_failure_ratio = 0.25))
+        .service_with("web", 4, pausing(|c| c.max_failure_ratio = 0.25))
         .settled();
     world.image("web", "image:2");
     world.step();
@@ -529,7 +538,7 @@ fn prepared_tasks_give_up_their_nodes_for_a_slot_that_is_down() {
 #[test]
 fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
     let mut world = World::with_nodes(2)
-        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .service_with("web", 2, pausing(|c| c.order = Some(UpdateOrder::StartFirst)))
         .settled();
     world.image("web", "image:2");
     world.step();
@@ -553,7 +562,7 @@ fn a_paused_update_stops_the_old_task_once_its_late_successor_is_stable() {
 #[test]
 fn a_paused_update_leaves_one_task_in_a_slot_that_an_earlier_update_started() {
     let mut world = World::with_nodes(2)
-        .service_with("web", 2, configure(|c| c.order = Some(UpdateOrder::StartFirst)))
+        .service_with("web", 2, pausing(|c| c.order = Some(UpdateOrder::StartFirst)))
         .settled();
     world.image("web", "image:2");
     world.step();

@@ -1,0 +1,81 @@
+//! Decides what a failed update does if its spec names no failure action.
+//!
+//! For example, the only replica of `web` crashes after an update to `shop:2`. A pause would leave
+//! the site down, so the update rolls back. That of `db` pauses, because the new version may have
+//! converted its files.
+
+use crate::revisions::is_same_revision;
+use swarm_data::volumes::has_lasting_data;
+use swarm_specs::predicates::{active_update_config, last_end};
+use swarm_state::{Service, State};
+use swarm_types::{
+    FailureAction, ServiceSpec, TaskState, bound_ports::PUBLISH_LABEL, deploy::Outcome,
+    is_request_label,
+};
+
+/// Returns the action that applies to the current update or rollback of the service.
+///
+/// The answer may change from a rollback to a pause during an update, when a task reports that it
+/// has written in a `VOLUME` of its image.
+#[must_use]
+pub fn failure_action(state: &State, service: &Service) -> FailureAction {
+    if let Some(named) = named_failure_action(service) {
+        return named;
+    }
+
+    // The replicas serve beside a manual canary, whose verdict is the operator's.
+    let is_update = !service.is_rolled_back() && service.canary.is_none();
+    let should_roll_back = is_update
+        && may_roll_back(service)
+        && !has_lasting_data(state, service)
+        && !ends_by_itself(state, service)
+        && !has_previous_spec_failed(state, service);
+    if should_roll_back { FailureAction::Rollback } else { FailureAction::Pause }
+}
+
+/// Whether a failed update rolls back, or could do so without a further write to the service. For
+/// example, the sidecar that has its data may be removed.
+#[must_use]
+pub fn may_roll_back(service: &Service) -> bool {
+    let current = &service.current;
+    if let Some(named) = current.spec.update_config.as_ref().and_then(|own| own.failure_action) {
+        return named == FailureAction::Rollback;
+    }
+
+    // A return to the same template would only undo a scaling.
+    let has_other_template =
+        service.previous.as_ref().is_some_and(|previous| previous.template != current.template);
+    has_other_template && !current.spec.mode.is_job()
+}
+
+/// Returns the action in the configuration of the running rollback, or else in that of an update.
+pub(crate) fn named_failure_action(service: &Service) -> Option<FailureAction> {
+    active_update_config(service)?.failure_action
+}
+
+/// Whether the service is no server, and a task has exited with 0. A migration that is written as a
+/// service fails each update by its early exit, and a rollback would run the old one again.
+fn ends_by_itself(state: &State, service: &Service) -> bool {
+    if takes_requests(&service.current.spec) {
+        return false;
+    }
+
+    state
+        .tasks_of_service(service.id)
+        .any(|task| last_end(task).is_some_and(|ended| ended.status.state == TaskState::Complete))
+}
+
+fn takes_requests(spec: &ServiceSpec) -> bool {
+    spec.endpoint_spec.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
+        || spec.labels.keys().any(|name| name == PUBLISH_LABEL || is_request_label(name))
+}
+
+/// A return to such a spec brings no task up, and would drop each attempt to repair a new service.
+fn has_previous_spec_failed(state: &State, service: &Service) -> bool {
+    let Some(previous) = &service.previous else { return false };
+
+    let revisions = state.former_revisions(service.id);
+    let revision = revisions.iter().rfind(|former| is_same_revision(&former.stored, previous));
+    revision
+        .is_some_and(|former| matches!(former.api.outcome, Outcome::Failed | Outcome::RolledBack))
+}
