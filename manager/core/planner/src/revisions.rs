@@ -42,16 +42,16 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         follow_rotations_again(state, service, |id, number| rotated_version(state, id, number));
     }
 
-    let restored = if is_rollback {
-        state
-            .former_revisions(old.id)
-            .iter()
-            .rfind(|former| is_same_revision(&former.stored, &service.current))
+    // A job has no update status that could mark its rollback.
+    let is_job_rollback = service.job.is_some()
+        && old.previous.as_ref().is_some_and(|stored| is_same_revision(stored, &service.current));
+    let restores = if is_rollback || is_job_rollback {
+        find_revision_number(state.former_revisions(old.id).iter().rev(), &service.current)
     } else {
         None
     };
-    let description = match restored {
-        Some(former) => format!("rollback to {}", former.api.number),
+    let description = match restores {
+        Some(number) => format!("rollback to {number}"),
         None => describe_change(&old.current, &service.current),
     };
 
@@ -62,8 +62,26 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         Outcome::Failed => Outcome::Failed,
         _ => Outcome::Superseded,
     };
-    service.revision =
-        RevisionOrigin { index: old.revision.index + 1, description, replaced_outcome, ..origin };
+    service.revision = RevisionOrigin {
+        index: old.revision.index + 1,
+        description,
+        replaced_outcome,
+        restores,
+        ..origin
+    };
+}
+
+/// Returns the first of the `revisions` that has this spec. A rollback keeps the rotations, so one
+/// with other versions of secrets counts if none is equal.
+#[must_use]
+pub fn find_revision_number<'a>(
+    mut revisions: impl Iterator<Item = &'a ServiceRevision> + Clone,
+    stored: &StoredSpec,
+) -> Option<u64> {
+    let equal = revisions.clone().find(|revision| is_same_revision(&revision.stored, stored));
+    let found = equal
+        .or_else(|| revisions.find(|revision| is_same_spec(&revision.stored.spec, &stored.spec)));
+    found.map(|revision| revision.api.number)
 }
 
 /// Returns the current revision and the former ones, newest first.

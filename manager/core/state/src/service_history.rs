@@ -31,11 +31,18 @@ pub struct ServiceHistory {
 impl Service {
     #[must_use]
     pub fn current_revision(&self, outcome: Outcome) -> ServiceRevision {
-        let RevisionOrigin { index, created_at, created_by, description, .. } =
+        let RevisionOrigin { index, created_at, created_by, description, restores, .. } =
             self.revision.clone();
         let created_at = if created_at.is_zero() { self.created_at } else { created_at };
         ServiceRevision {
-            api: Revision { number: index + 1, created_at, created_by, outcome, description },
+            api: Revision {
+                number: index + 1,
+                created_at,
+                created_by,
+                outcome,
+                description,
+                restores,
+            },
             stored: self.current.clone(),
         }
     }

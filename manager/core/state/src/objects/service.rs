@@ -208,6 +208,9 @@ pub struct RevisionOrigin {
     pub description: String,
     /// How the revision before this one ended.
     pub replaced_outcome: swarm_types::deploy::Outcome,
+    /// The number of the revision to which a rollback has returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
 }
 
 /// The updater's record of a running update, which survives a leader change.
