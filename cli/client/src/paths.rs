@@ -100,6 +100,10 @@ pub fn inspect_progress(id: &str) -> String {
 pub const INSPECT_REBALANCE: &str = "/swarm/rebalance";
 /// `GET`: Show what a restored swarm still lacks.
 pub const INSPECT_RECOVERY: &str = "/swarm/recovery";
+/// `GET`: Say what `swarm service rollback` does if it names no revision.
+pub fn inspect_rollback_target(id: &str) -> String {
+    format!("/swarm/services/{}/rollback-target", percent_encode(id))
+}
 /// `GET`: Describe the client and its manager.
 pub const INSPECT_SESSION: &str = "/swarm/session";
 /// `GET`: Show the use, the grants and the quota of a stack.

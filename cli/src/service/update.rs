@@ -45,6 +45,10 @@ impl StoredService {
         cli.api.get(&format!("/services/{}", escape(service))).await
     }
 
+    pub(super) fn version(&self) -> Version {
+        self.version
+    }
+
     pub(crate) fn spec(&self) -> CliResult<ServiceSpec> {
         decode_value(self.raw.clone())
             .map_err(|e| CliError::new(format!("cannot read the service's spec: {e}")))

@@ -421,3 +421,37 @@ fn a_failed_search_for_a_build_deploys_nothing() {
         assert!(daemon.writes().is_empty());
     }
 }
+
+#[test]
+fn a_rollback_prints_its_target() {
+    let daemon = FakeDaemon::new(|_| Some((200, json!({"Number": 7, "Restores": 2}).to_string())));
+
+    let run = daemon.run("stack rollback -d s");
+
+    assert_eq!(run, CliOutput::ok("Rolling back stack s to revision 2\n"));
+}
+
+#[test]
+fn the_manager_chooses_how_a_service_rolls_back() {
+    for (method, queries) in [
+        ("previous", &["rollback=previous&version=5"][..]),
+        ("restore", &["version=5"]),
+        ("resume", &["version=5"]),
+        ("stay", &[]),
+    ] {
+        let daemon = FakeDaemon::new(move |request| {
+            let response = if request.route.ends_with("/rollback-target") {
+                json!({"Method": method, "Revision": 2})
+            } else {
+                json!({"ID": "k".repeat(25), "Version": {"Index": 5}, "Spec": {}})
+            };
+            Some((200, response.to_string()))
+        });
+
+        let run = daemon.run("service rollback -d web");
+
+        assert_eq!((run.out.as_str(), run.code), ("web\n", 0), "{method}");
+        assert!(run.err.contains("to revision 2"), "{run:?}");
+        assert_eq!(Vec::from_iter(daemon.writes().into_iter().map(|write| write.query)), queries);
+    }
+}

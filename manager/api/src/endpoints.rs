@@ -364,7 +364,8 @@ declare_endpoints! {
     endpoint("GET", "/swarm/stacks/{id}/source", "stack.source", Deploy, Read(stack_history::source))
         => read_stack_source() -> 200 StackSource;
     /// Return a stack to a revision.
-    /// - `to` (integer): The default is the last good revision before the current state.
+    /// - `to` (integer): The default is the last good revision before the current state that no
+    ///   rollback has left. After a rollback it is the same revision again.
     /// - `dry-run` (boolean): Returns the plan and stores nothing.
     /// - `base`: The `Base` of that plan.
     endpoint("POST", "/swarm/stacks/{id}/rollback", "stack.rollback", Deploy, Write(|c, r| deploy::roll_back(c, r).boxed()))
@@ -438,9 +439,14 @@ declare_endpoints! {
     /// - 200: The service if it differs. The count is no part of a revision.
     endpoint("GET", "/swarm/services/{id}/diff", "service.diff", Right::Read, Read(revisions::diff))
         => diff_service_revisions() -> 200 Vec<ObjectChange>;
+    /// Say what `swarm service rollback` does if it names no revision. A service without a target
+    /// gets status 400.
+    endpoint("GET", "/swarm/services/{id}/rollback-target", "service.rollback-target", Right::Read, Read(revisions::inspect_rollback))
+        => inspect_rollback_target() -> 200 swarm_types::deploy::ServiceRollback;
     /// Return a service to a revision. It refuses a job. It keeps the number of replicas,
     /// unless `swarm.volume.writers` returns from `many` to `one`.
-    /// - `to` (integer): The default is the last other revision that succeeded.
+    /// - `to` (integer): The default is the last other revision that succeeded, and that no
+    ///   rollback has left. After a rollback it is the same revision again.
     /// - `version` (integer): Refuses if the spec changed after this version.
     endpoint("POST", "/swarm/services/{id}/rollback", "service.rollback", Deploy, Write(|c, r| revisions::restore(c, r).boxed()))
         => roll_back_service() -> 200 UpdateResponse;

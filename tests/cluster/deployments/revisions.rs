@@ -83,7 +83,10 @@ pub(super) fn rollback_restores_a_revision(cluster: &Cluster) -> Result<()> {
         0,
         &[&format!("~ Image: {WEB_1} -> {WEB_2}")],
     )?;
-    stack.swarm("stack rollback history")?.ok()?;
+    // The repetition must not return to revision 2.
+    for _ in 0..2 {
+        expect_exit(&stack.swarm("stack rollback history")?, 0, &["history to revision 1"])?;
+    }
     expect_web(&stack, "1 first")?;
     expect_exit(&stack.swarm("stack diff history 1 3")?, 0, &["The revisions are equal."])?;
     stack.swarm("stack rollback --to 9 history")?.fails_with("revision 9")?;

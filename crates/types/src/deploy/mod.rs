@@ -9,6 +9,7 @@ mod plan;
 mod progress;
 mod project;
 mod request;
+mod rollback;
 mod status;
 
 pub use crate::objects::metadata::PayloadVersions;
@@ -20,4 +21,5 @@ pub use plan::*;
 pub use progress::*;
 pub use project::*;
 pub use request::*;
+pub use rollback::*;
 pub use status::*;

@@ -12,7 +12,7 @@ use swarm_admission::{
     services::{StackStep, check_rollback_writers, check_version, plan_stack_service},
     status::{ApiResult, json},
 };
-use swarm_deploy::{diff_service_revisions, repository_of, restored_spec};
+use swarm_deploy::{choose_service_rollback, diff_service_revisions, repository_of, restored_spec};
 use swarm_planner::{
     commands::{set_registry_auth, start_rollback},
     revisions::service_revisions,
@@ -32,6 +32,14 @@ pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     let to = parse_number(request, "to")?;
 
     json(StatusCode::OK, &diff_service_revisions(view, service, from, to)?)
+}
+
+pub(crate) fn inspect_rollback(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
+    require_cluster(&view.state)?;
+    let service = resolve::service(view, &request.target)?;
+
+    let (rollback, _) = choose_service_rollback(&view.state, service)?;
+    json(StatusCode::OK, &rollback)
 }
 
 /// The old spec passes admission again, because its dependencies or its grants may have been

@@ -2,17 +2,21 @@
 
 use crate::{
     diff::diff_services,
-    history::{RevisionError, count_of, is_rejected_canary, limit_to_writers, with_count},
+    history::{
+        RevisionError, count_of, has_left_spec, is_rejected_canary, left_revisions,
+        limit_to_writers, with_count,
+    },
 };
 use std::sync::Arc;
 use swarm_access::View;
 use swarm_planner::{
+    autoscale::autoscaled_count,
     cron::runs_on_update,
-    revisions::{is_same_revision, service_revisions},
+    revisions::{find_revision_number, is_same_revision, is_same_spec, service_revisions},
     rollbacks::{differs_only_in_rotations, has_just_rotated, rollback_versions},
 };
 use swarm_state::{Service, ServiceRevision, State, StoredSpec};
-use swarm_types::deploy::{ObjectChange, Outcome};
+use swarm_types::deploy::{ObjectChange, Outcome, RollbackMethod, ServiceRollback};
 
 /// `to` defaults to the newest revision, and `from` to the one before `to`.
 pub fn diff_service_revisions(
@@ -40,18 +44,71 @@ pub fn diff_service_revisions(
     Ok(if change.fields.is_empty() { Vec::new() } else { vec![change] })
 }
 
-/// Returns the spec of a revision with the current count. The default is the last revision that
-/// succeeded and differs from the current one.
+/// Chooses what a rollback does if the client names no revision, and returns that with its spec.
+///
+/// After a rollback the target stays the same. Otherwise it is the previous spec, as in Docker. If
+/// the service has none or has left it, the history gives the target.
+pub fn choose_service_rollback(
+    state: &State,
+    service: &Service,
+) -> Result<(ServiceRollback, StoredSpec), RevisionError> {
+    let revisions = service_revisions(state, service);
+    let current = &revisions[0].api;
+    let has_left_previous = service.previous.as_ref().is_some_and(|previous| {
+        has_left_spec(&revisions, |stored| is_same_spec(&stored.spec, &previous.spec))
+    });
+
+    // The status does not show every rollback. For example, a job has none.
+    let is_repetition =
+        service.is_rolled_back() || (current.restores.is_some() && has_left_previous);
+    if is_repetition {
+        let method =
+            if service.is_paused() { RollbackMethod::Resume } else { RollbackMethod::Stay };
+        let revision = Some(current.restores.unwrap_or(current.number));
+        return Ok((ServiceRollback { method, revision, replicas: None }, service.current.clone()));
+    }
+
+    let previous = if has_left_previous { None } else { rollback_target(state, service)? };
+    let (method, revision, stored) = match previous {
+        Some(RollbackTarget { stored, .. }) => {
+            (RollbackMethod::Previous, find_revision_number(revisions.iter(), &stored), stored)
+        }
+        None => {
+            let (number, stored) = restore_revision(state, service, None)?;
+            (RollbackMethod::Restore, Some(number), stored)
+        }
+    };
+
+    let count = autoscaled_count(&stored.spec, Some(service)).or(count_of(&stored.spec));
+    let replicas = if count == count_of(&service.current.spec) { None } else { count };
+    Ok((ServiceRollback { method, revision, replicas }, stored))
+}
+
+/// Returns the spec of a revision with the current count. After a rollback the default is the
+/// current spec. Otherwise it is the last revision that succeeded, differs, and was not left.
 pub fn restored_spec(
     state: &State,
     service: &Service,
     number: Option<u64>,
 ) -> Result<StoredSpec, RevisionError> {
+    if number.is_none() && service.is_rolled_back() {
+        return Ok(service.current.clone());
+    }
+
+    restore_revision(state, service, number).map(|(_, stored)| stored)
+}
+
+fn restore_revision(
+    state: &State,
+    service: &Service,
+    number: Option<u64>,
+) -> Result<(u64, StoredSpec), RevisionError> {
     if runs_on_update(service) {
         return Err(RevisionError::Job(service.current.spec.name.clone()));
     }
 
     let revisions = service_revisions(state, service);
+    let left = left_revisions(revisions.iter().map(|revision| &revision.api));
     let is_settled = service.is_rolling();
     let is_default = |ServiceRevision { api, stored, .. }: &ServiceRevision| {
         let undoes_rotation = is_settled
@@ -59,6 +116,7 @@ pub fn restored_spec(
         api.outcome == Outcome::Succeeded
             && !is_same_revision(stored, &service.current)
             && !undoes_rotation
+            && !left.contains(&api.number)
     };
 
     let revision = find_revision(service, &revisions, number, is_default)?;
@@ -80,7 +138,7 @@ pub fn restored_spec(
 
     stored.payload_versions =
         rollback_versions(state, service, &stored.spec, &stored.payload_versions);
-    Ok(stored)
+    Ok((number, stored))
 }
 
 /// What Docker's rollback restores. It names no revision, so it undoes no rotation.
@@ -117,12 +175,12 @@ pub fn rollback_target(
              earlier spec"
                 .to_owned(),
         );
-        stored = match restored_spec(state, service, None) {
+        stored = match restore_revision(state, service, None) {
             // The client probably wants to stop this rotation, and would get an older release
             // instead.
             _ if service.is_updating() => return Err(kept),
             Err(RevisionError::NoEarlierRevision(_)) => return Err(kept),
-            restored => restored?,
+            restored => restored?.1,
         };
     }
 

@@ -141,6 +141,7 @@ const EXPECTATIONS: &str = "
     POST /swarm/services/{id}/resume operator 400 404
     GET /swarm/services/{id}/history viewer 200 404
     GET /swarm/services/{id}/diff viewer 400 404
+    GET /swarm/services/{id}/rollback-target viewer 400 404
     POST /swarm/services/{id}/rollback deployer 400 404
     GET /swarm/services/{id}/autoscale viewer 200 404
     GET /swarm/services/{id}/canary viewer 200 404

@@ -115,3 +115,20 @@ async fn an_old_revision_of_a_job_does_not_run() {
     set_value(&deployer, 1).await;
     assert!(message(&restore(&deployer, "to=1").await.1).contains("is a job"));
 }
+
+#[tokio::test]
+async fn only_the_rollback_of_docker_returns_to_a_left_revision() {
+    let (_world, deployer) = shop().await;
+    let target_path = format!("{PATH}/rollback-target");
+    allowed(deployer.create(&with(service("shop_x"), REPLICAS, json!(0))).await);
+    set_value(&deployer, 1).await;
+    let target = allowed(deployer.get(&target_path).await);
+    assert_eq!(target, json!({"Method": "previous", "Revision": 1, "Replicas": null}));
+
+    allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
+    assert_eq!(allowed(deployer.get(&target_path).await)["Method"], "stay");
+    allowed(deployer.update("shop_x", "rollback=previous", |spec| spec).await);
+    allowed(restore(&deployer, "").await);
+
+    assert_eq!(history(&deployer).await[..2], ["4 rollback to 2", "3 rollback to 1"]);
+}

@@ -3,14 +3,17 @@
 
 mod contents;
 mod counts;
+mod left;
 mod queries;
 mod recording;
+mod stack_target;
 
 pub use contents::{capture_revision, is_deployed};
 pub(crate) use contents::{
     count_of, current_payload_versions, kept_version, rotate_service, with_count, without_canaries,
 };
 pub(crate) use counts::{baseline_of, former_count, limit_to_writers};
+pub(crate) use left::{has_left_spec, left_revisions};
 pub(crate) use queries::is_rejected_canary;
 pub use queries::{
     RevisionError, diff_payloads, diff_revisions, plan_rollback, repository_of, stack_history,

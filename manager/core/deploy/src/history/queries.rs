@@ -1,17 +1,18 @@
 //! Lists and compares the revisions of a stack, and chooses what a rollback restores.
 
 use super::{
-    History,
     contents::{
-        capture_service, changed_payloads, changed_services, count_of, current_payload_versions,
-        is_same_revision, is_same_service, with_count, with_rotations,
+        capture_service, changed_payloads, changed_services, count_of, is_same_service, with_count,
+        with_rotations,
     },
     counts::{limit_to_writers, rollback_count},
-    revision_of, stack_services, visible_stack,
+    revision_of,
+    stack_target::choose_stack_target,
+    visible_stack,
 };
 use crate::{diff::list_new_fields, diff_services, order::is_job};
 use swarm_access::View;
-use swarm_planner::revisions::{is_same_spec, service_revisions};
+use swarm_planner::revisions::service_revisions;
 use swarm_state::{
     RevisionEntry, RevisionService, Service, ServiceRevision, Stack, StackRevision, State,
     StoredSpec,
@@ -164,7 +165,7 @@ pub fn plan_rollback(
     let stack = require_stack(view, name)?;
     let entry = match to {
         Some(number) => find_entry(stack, number)?,
-        None => find_earlier_success(state, stack)
+        None => choose_stack_target(state, stack)
             .ok_or_else(|| RevisionError::NoGoodRevision(name.to_owned()))?,
     };
     let number = entry.api.number;
@@ -215,40 +216,6 @@ fn has_rejected_canary(state: &State, service: &RevisionService) -> bool {
             is_same_service(&capture_service(state, stored), service)
         })
     })
-}
-
-/// After a failure or a change by another client, this is the last good revision. Otherwise it is
-/// the last good one with other specs.
-fn find_earlier_success<'a>(state: &State, stack: &'a Stack) -> Option<&'a RevisionEntry> {
-    let newest = stack.revisions.last()?;
-    let restorable =
-        |entry: &RevisionEntry| without_jobs(with_rotations(state, revision_of(state, entry.id)));
-
-    // A pinned or busy service has not followed a new version, so the services show no drift.
-    let recorded = restorable(newest).payload_versions;
-    let has_new_data = current_payload_versions(state, &stack.name)
-        .iter()
-        .any(|(id, current)| recorded.get(id).is_some_and(|old| old != current));
-
-    // The canary of a rotation is no change that a rollback undoes.
-    let tests_other_spec = |service: &Service| {
-        service.stable().is_some_and(|stable| !is_same_spec(&stable.spec, &service.current.spec))
-    };
-    let is_live = newest.api.outcome == Outcome::Succeeded
-        && !has_new_data
-        && stack_services(state, &stack.name).all(|service| !tests_other_spec(service))
-        && !History::new(state, &stack.name, stack.revisions.clone()).has_drift();
-
-    let live = if is_live { Some(restorable(newest)) } else { None };
-    let differs = |entry: &RevisionEntry| {
-        live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(entry)))
-    };
-    stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded && differs(entry))
-}
-
-fn without_jobs(mut revision: StackRevision) -> StackRevision {
-    revision.services.retain(|service| !is_job(&service.spec));
-    revision
 }
 
 /// Returns the registry and the path of the image.

@@ -5,6 +5,7 @@ use super::{
         capture_revision, capture_service, changed_services, is_same_revision, is_same_service,
         rotate_service, without_canaries,
     },
+    left::left_revisions,
     revision_of, stack_services,
 };
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use swarm_types::{
 };
 
 /// Beyond either limit the oldest revision is dropped, except the newest, the last good one, and
-/// the one to which a failure returns.
+/// the one to which a rollback or a failure returns.
 const REVISIONS_MAX: usize = 10;
 const HISTORY_BYTES_MAX: usize = 8 << 20;
 /// A description counts the other services.
@@ -35,11 +36,15 @@ impl<'a> History<'a> {
         Self { state, stack, revisions: entries.into_iter().zip(contents).collect() }
     }
 
+    /// A revision that a rollback has left is not good, even if it has succeeded.
     pub(crate) fn last_good(&self) -> Option<StackRevisionId> {
-        self.revisions
-            .iter()
-            .rfind(|(entry, _)| entry.api.outcome == Outcome::Succeeded)
-            .map(|(entry, _)| entry.id)
+        let newest_first = || self.revisions.iter().rev().map(|(entry, _)| entry);
+        let left = left_revisions(newest_first().map(|entry| &entry.api));
+
+        newest_first()
+            .filter(|entry| !left.contains(&entry.api.number))
+            .find(|entry| entry.api.outcome == Outcome::Succeeded)
+            .map(|entry| entry.id)
     }
 
     pub(crate) fn contains(&self, id: StackRevisionId) -> bool {
@@ -105,6 +110,7 @@ impl<'a> History<'a> {
         let api = Revision {
             number: self.next_number(),
             description,
+            restores: None,
             ..last_changed.current_revision(judge()).api
         };
         Some(self.push(api, revision))
@@ -119,7 +125,7 @@ impl<'a> History<'a> {
         restores: Option<u64>,
         now: Timestamp,
     ) -> StackRevisionId {
-        let Some((entry, newest)) =
+        let Some((mut entry, newest)) =
             self.revisions.pop_if(|(_, newest)| is_same_revision(newest, &revision))
         else {
             let description = match restores {
@@ -132,9 +138,15 @@ impl<'a> History<'a> {
                 created_by: author.to_owned(),
                 outcome: Outcome::Deploying,
                 description,
+                restores,
             };
             return self.push(api, revision);
         };
+
+        // A rollback that names an earlier rollback keeps the target of that one.
+        if restores != Some(entry.api.number) || entry.api.restores.is_none() {
+            entry.api.restores = restores.or(entry.api.restores);
+        }
 
         revision.source = revision.source.or_else(|| newest.source.clone());
         let is_identical = revision.services == newest.services
@@ -187,8 +199,15 @@ impl<'a> History<'a> {
         mut self,
         fallback: Option<StackRevisionId>,
     ) -> (Vec<RevisionEntry>, Vec<Change>) {
-        let protected =
-            [fallback, self.last_good(), self.revisions.last().map(|(entry, _)| entry.id)];
+        let newest = self.revisions.last().map(|(entry, _)| entry);
+        let restores = newest.and_then(|entry| entry.api.restores);
+        let restored = self.revisions.iter().find(|(entry, _)| Some(entry.api.number) == restores);
+        let protected = [
+            fallback,
+            self.last_good(),
+            newest.map(|entry| entry.id),
+            restored.map(|(entry, _)| entry.id),
+        ];
         while self.exceeds_limits()
             && let Some(oldest) =
                 self.revisions.iter().position(|(entry, _)| !protected.contains(&Some(entry.id)))
