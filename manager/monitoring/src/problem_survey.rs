@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 use swarm_access::{Principal, View};
+use swarm_deploy::DefaultRollbacks;
 use swarm_health::{Kind, NodeChecks, Observations, Problem, StartTimes, Tally, find_problems};
 use swarm_nodes::reports::FindingsCache;
 use swarm_routes::{check_proxy, visible_routes};
@@ -128,6 +129,7 @@ impl ClusterSurvey {
             login_failures,
             autoscale_obstacles,
             slow_backups,
+            rollbacks: &DefaultRollbacks,
         };
         let mut problems = find_problems(&observations);
         sources

@@ -1,6 +1,6 @@
 //! Defines the input of the rules.
 
-use crate::tally::Tally;
+use crate::{repair::RollbackTargets, tally::Tally};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use swarm_access::View;
@@ -19,6 +19,7 @@ pub struct Observations<'a> {
     pub autoscale_obstacles: &'a BTreeMap<ServiceId, String>,
     pub login_failures: &'a [LoginFailure],
     pub slow_backups: &'a [SlowBackup],
+    pub rollbacks: &'a dyn RollbackTargets,
 }
 
 /// A source whose step is overdue on the leader, or has waited long for its start.

@@ -1,6 +1,6 @@
 //! Defines an entry of the list of problems.
 
-use crate::{reasons::to_sentence, reference::Reference};
+use crate::{reasons::to_sentence, reference::Reference, repair::Repair};
 use serde::Serialize;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::Service;
@@ -36,8 +36,8 @@ pub struct Problem {
     /// The task whose log explains the problem.
     #[serde(rename = "TaskID")]
     pub task_id: Option<TaskId>,
-    /// Whether a rollback of the service is a likely fix.
-    pub suggests_rollback: bool,
+    /// `None` if the repair is work outside of the API, or if the client may not take it.
+    pub repair: Option<Repair>,
     #[serde(skip)]
     pub service: Option<ServiceId>,
     #[serde(skip)]
@@ -144,6 +144,7 @@ impl Problem {
             }
         }
 
+        self.repair = self.repair.take().or(other.repair);
         self.since = self.since.min(other.since);
         self.extent = self.extent.max(other.extent);
         self.parts = parts;

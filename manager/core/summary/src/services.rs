@@ -7,6 +7,7 @@ use crate::{
 use serde::Serialize;
 use swarm_access::{View, resolve};
 use swarm_data::volumes::volume_uses;
+use swarm_deploy::choose_service_rollback;
 use swarm_health::{Health, image_name, limits, reservations};
 use swarm_planner::cron::schedule_status;
 use swarm_specs::SpecConstraints;
@@ -14,7 +15,8 @@ use swarm_state::Service;
 use swarm_types::{
     Labels, MountType, PortConfig, PublishMode, ServiceId, ServiceMode, ServiceSpec, Timestamp,
     UpdateState, access::stack_of, autoscale::AutoscalePolicy, bound_ports::BoundPort,
-    host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar, volumes::VolumeUse,
+    deploy::RollbackMethod, host_access::HostOption, schedule::ScheduleStatus, sidecar::is_sidecar,
+    volumes::VolumeUse,
 };
 
 /// A run of a job on 1,000 nodes would otherwise fill the page.
@@ -60,7 +62,8 @@ pub struct ServiceDetail {
     #[serde(flatten)]
     row: ServiceRow,
     updated_by: String,
-    has_previous_spec: bool,
+    /// Whether a rollback that names no revision has something to do.
+    can_roll_back: bool,
     canary: Option<swarm_types::deploy::CanaryStatus>,
     /// Each run has at most five tasks.
     schedule: Option<ScheduleStatus>,
@@ -155,7 +158,8 @@ pub fn detail(
     Ok(ServiceDetail {
         row: ServiceRow::new(inputs, service),
         updated_by: service.updated_by.clone(),
-        has_previous_spec: service.previous.is_some(),
+        can_roll_back: choose_service_rollback(&view.state, service)
+            .is_ok_and(|(rollback, _)| rollback.method != RollbackMethod::Stay),
         canary: swarm_planner::canary::canary_status(&view.state, service, inputs.now, traffic),
         schedule: describe_schedule(view, service),
         primary: view.state.primary_of(spec).map(|primary| Reference::service(primary)),

@@ -79,6 +79,14 @@ fn describe_services(state: &State, stack: &Stack, now: Timestamp) -> Vec<Servic
             _ => None,
         };
 
+        let phase = if is_taken_back {
+            ServicePhase::RolledBack
+        } else if deployment.outcome.is_final() && is_open(step.phase) {
+            phase_after_verdict(step, observed)
+        } else {
+            step.phase
+        };
+
         let progress = ServiceProgress {
             cause: trouble.as_ref().map(|trouble| trouble.cause),
             repair: match &trouble {
@@ -89,10 +97,10 @@ fn describe_services(state: &State, stack: &Stack, now: Timestamp) -> Vec<Servic
             },
             name: step.name.clone(),
             id: step.baseline.map(|baseline| baseline.id),
-            phase: if is_taken_back { ServicePhase::RolledBack } else { step.phase },
+            phase,
             ready: observed.map_or(0, |observed| observed.ready.min(observed.desired)),
             desired: observed.map_or(planned.unwrap_or(1), |observed| observed.desired),
-            message: match step.phase {
+            message: match phase {
                 ServicePhase::Waiting => view.describe_wait(step).unwrap_or_default(),
                 ServicePhase::Updating if !deployment.outcome.is_final() => {
                     observed.map(|observed| describe_update(observed, trouble)).unwrap_or_default()
@@ -130,6 +138,32 @@ fn describe_services(state: &State, stack: &Stack, now: Timestamp) -> Vec<Servic
     }
 
     services
+}
+
+/// The failure of one service ends the deployment while the others still update. No step records
+/// how they end, so their tasks tell.
+fn phase_after_verdict(step: &DeploymentStep, observed: Option<&Observation<'_>>) -> ServicePhase {
+    // A client has removed the service.
+    let Some(observed) = observed else { return ServicePhase::Skipped };
+
+    let service = observed.service;
+    let is_replaced =
+        step.baseline.is_some_and(|baseline| service.revision.index > baseline.revision_index);
+    if is_replaced && service.is_rolled_back() {
+        ServicePhase::RolledBack
+    } else if service.canary.is_some() {
+        ServicePhase::Canary
+    } else if service.is_paused() {
+        ServicePhase::Failed
+    } else if service.is_updating() || observed.is_starting() {
+        ServicePhase::Updating
+    } else if !observed.is_ready() {
+        ServicePhase::Failed
+    } else if step.owns_update {
+        ServicePhase::Done
+    } else {
+        ServicePhase::Unchanged
+    }
 }
 
 /// Counts the canary tasks in place of the replicas. No timeout ends this phase, so the message

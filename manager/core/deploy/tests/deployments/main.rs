@@ -6,6 +6,8 @@ mod history;
 mod images;
 mod order;
 mod project;
+mod repairs;
+mod rollback_targets;
 mod rollbacks;
 mod service_progress;
 mod verdicts;

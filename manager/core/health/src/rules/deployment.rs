@@ -1,46 +1,49 @@
 //! Lists the deployments that need the operator.
 
-use crate::{Kind, Observations, Problem, Reference, reasons::to_redacted_sentence};
+use super::rollbacks::{RollbackOffer, offer_rollback};
+use crate::{
+    Kind, Observations, Problem, Reference, Repair, RepairAction, reasons::to_redacted_sentence,
+};
 use swarm_state::Stack;
 use swarm_types::deploy::{Outcome, ServicePhase};
 
-pub(super) fn check_deployments(Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
-    let describe = |stack @ Stack { name, deployment, .. }: &Stack| {
-        let title = format!("The last deployment of {name} failed");
-        let cause = to_redacted_sentence(view, &deployment.message);
-        let advice = if lacks_only_prune(stack) {
-            let (left, _) = deployment
-                .prune
-                .iter()
-                .find(|(_, baseline)| view.state.service(baseline.id).is_some())?;
-            format!("Run `swarm service rm {left}` when that service has done its work.")
-        } else if stack.revisions.iter().all(|entry| entry.api.outcome != Outcome::Succeeded) {
-            "Deploy a corrected file with `swarm stack deploy`.".to_owned()
-        } else {
-            format!(
-                "Deploy a corrected file with `swarm stack deploy`, or run \
-                 `swarm stack rollback {name}`."
-            )
-        };
-
-        let problem = Problem::warning(
-            Reference::new(Kind::Stack, name, name),
-            deployment.progressed_at,
-            title,
-            &cause,
-            &advice,
-        );
-        let mut steps = deployment.failed_steps.iter().chain(&deployment.steps);
-        let task_id = steps.find_map(|step| step.failed_task);
-        Some(Problem { task_id, ..problem })
-    };
-
+pub(super) fn check_deployments(inputs: &Observations<'_>) -> Vec<Problem> {
+    let view = inputs.view;
     let stacks =
         view.state.stacks().iter().filter(|stack| view.principal.rights.covers(Some(&stack.name)));
     stacks
         .filter(|stack| stack.deployment.outcome == Outcome::Failed)
-        .filter_map(|stack| describe(stack))
+        .filter_map(|stack| describe_failure(inputs, stack))
         .collect()
+}
+
+fn describe_failure(inputs: &Observations<'_>, stack: &Stack) -> Option<Problem> {
+    let view = inputs.view;
+    let Stack { name, deployment, .. } = stack;
+    let mut steps = deployment.failed_steps.iter().chain(&deployment.steps);
+    let problem = Problem {
+        task_id: steps.find_map(|step| step.failed_task),
+        repair: Some(Repair::new(RepairAction::EditStack, name)),
+        ..Problem::warning(
+            Reference::new(Kind::Stack, name, name),
+            deployment.progressed_at,
+            format!("The last deployment of {name} failed"),
+            &to_redacted_sentence(view, &deployment.message),
+            "Deploy a corrected file with `swarm stack deploy`.",
+        )
+    };
+
+    if !lacks_only_prune(stack) {
+        return Some(offer_rollback(problem, RollbackOffer::of_stack(inputs, name)));
+    }
+
+    let (left, _) =
+        deployment.prune.iter().find(|(_, baseline)| view.state.service(baseline.id).is_some())?;
+    Some(Problem {
+        advice: format!("Run `swarm service rm {left}` when that service has done its work."),
+        repair: Some(Repair::new(RepairAction::RemoveService, left)),
+        ..problem
+    })
 }
 
 fn lacks_only_prune(Stack { deployment, revisions, .. }: &Stack) -> bool {

@@ -13,6 +13,7 @@ mod primary;
 mod quorum;
 mod registries;
 mod rehearsal;
+mod rollbacks;
 mod routes;
 mod service;
 mod stacks;
@@ -96,7 +97,8 @@ pub fn find_problems(inputs: &Observations<'_>) -> Vec<Problem> {
             }
         };
 
-        for problem in found {
+        for mut problem in found {
+            problem.repair = problem.repair.take().filter(|repair| repair.is_allowed(view));
             let problem = identify(&view.state, check, problem);
             let position = *positions.entry(problem.key.clone()).or_insert(problems.len());
             match problems.get_mut(position) {

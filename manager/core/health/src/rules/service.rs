@@ -1,22 +1,25 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
+use super::rollbacks::{RollbackOffer, find_last_step, offer_rollback};
 use crate::{
-    Health, Observations, Problem, Reason, ServiceTally, has_container, health_output, node_name,
+    Health, Observations, Problem, Reason, Repair, RepairAction, ServiceTally, has_container,
+    health_output, node_name,
     reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
 use swarm_data::volumes::volume_uses;
-use swarm_planner::rollbacks::has_just_rotated;
 use swarm_specs::predicates::{ended_by_itself, is_unschedulable, last_end};
 use swarm_state::{Service, State, Task};
-use swarm_types::{CauseKind, NodeId, Severity, Timestamp, UpdateState, causes::Filter};
+use swarm_types::{
+    CauseKind, NodeId, Severity, Timestamp, UpdateState, UpdateStatus,
+    causes::Filter,
+    deploy::{Outcome, ServicePhase},
+};
 
 /// An automatic rollback stays a problem for this long, so that the author of the update notices
 /// it.
 const ROLLBACK_NOTICE: Duration = Duration::from_secs(15 * 60);
-/// A fault may come from an update that completed this recently.
-const RECENT_UPDATE: Duration = Duration::from_secs(3600);
 /// The planner needs less time to create the tasks of a new spec.
 const PLAN_GRACE: Duration = Duration::from_secs(5);
 
@@ -80,15 +83,18 @@ fn describe_fault(
     };
 
     let mut advice = reason.advice.to_owned();
+    let mut repair = None;
     let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
         (FaultKind::NotRestarted, _) if task.is_absent() => {
             advice = format!("Start the node, or run `swarm service update --force {name}`.");
+            repair = Some(Repair::new(RepairAction::RestartService, name));
             "The task's node is down, and the restart policy allows no replacement.".to_owned()
         }
         (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
             advice = format!("{advice} `swarm service update --force {name}` starts it again.")
                 .trim_start()
                 .to_owned();
+            repair = Some(Repair::new(RepairAction::RestartService, name));
             "The restart policy allows no further attempt.".to_owned()
         }
         (FaultKind::Restarting, _) if !task.failures.is_empty() => {
@@ -105,7 +111,7 @@ fn describe_fault(
         Some(failure) if *kind != FaultKind::Unhealthy => failure.at,
         _ => began_at,
     };
-    Problem {
+    let problem = Problem {
         severity: if lacks_tasks && *kind != FaultKind::Slow {
             Severity::Error
         } else {
@@ -116,9 +122,7 @@ fn describe_fault(
         awaited_node: find_awaited_node(&inputs.view.state, service, task),
         extent: measure_outage(tally, *kind),
         is_slow_start: *kind == FaultKind::Slow,
-        suggests_rollback: task.spec == service.current.template
-            && tally.lost_node.is_none()
-            && has_recent_update(inputs, service),
+        repair,
         ..Problem::of_service(
             service,
             since,
@@ -126,7 +130,13 @@ fn describe_fault(
             format!("{} {context}", reason.to_sentence(inputs.view)).trim(),
             &advice,
         )
+    };
+
+    // A rollback brings no node back, and a task of an older spec says nothing about this one.
+    if task.spec != service.current.template || tally.lost_node.is_some() {
+        return problem;
     }
+    offer_rollback(problem, RollbackOffer::of_service(inputs, service))
 }
 
 /// Returns the node of the task's data, if the task waits because that node is not available.
@@ -165,27 +175,11 @@ fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
     )
 }
 
-fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
-    let is_recent = service.update.as_ref().is_some_and(|update| {
-        matches!(update.state, UpdateState::Updating | UpdateState::Paused | UpdateState::Completed)
-            && update.completed_at.is_none_or(|at| inputs.now.since(at) < RECENT_UPDATE)
-    });
-
-    is_recent
-        && !has_just_rotated(&inputs.view.state, service)
-        && service
-            .previous
-            .as_ref()
-            .is_some_and(|previous| previous.template != service.current.template)
-}
-
 fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let name = &service.current.spec.name;
     let update = service.update.as_ref()?;
 
-    // Only an automatic rollback drops the previous spec.
-    let is_noticeable = service.previous.is_none()
-        && update.completed_at.is_none_or(|at| inputs.now.since(at) < ROLLBACK_NOTICE);
+    let is_noticeable = is_unnoticed_rollback(inputs, service, update);
     let (severity, title) = match update.state {
         UpdateState::Paused => (Severity::Error, format!("The update of {name} is paused")),
         UpdateState::RollbackPaused => {
@@ -223,11 +217,10 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
     };
 
     let since = update.started_at.unwrap_or(service.updated_at);
-    Some(Problem {
+    let problem = Problem {
         severity,
         task_id: failed.filter(|task| has_container(task)).map(|task| task.id),
         health_output: failed.map(|task| health_output(inputs.view, task)).unwrap_or_default(),
-        suggests_rollback: has_recent_update(inputs, service),
         ..Problem::of_service(
             service,
             since,
@@ -235,5 +228,26 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
             &cause,
             "Remove the cause, and update the service again.",
         )
-    })
+    };
+    Some(offer_rollback(problem, RollbackOffer::of_service(inputs, service)))
+}
+
+/// Whether the leader has recently rolled the service back by itself, and no client has reacted.
+fn is_unnoticed_rollback(
+    inputs: &Observations<'_>,
+    service: &Service,
+    update: &UpdateStatus,
+) -> bool {
+    // A client that rejects a canary drops the previous spec too, but its revision has an author.
+    let is_automatic = service.previous.is_none() && service.revision.created_by.is_empty();
+    let is_recent = update.completed_at.is_none_or(|at| inputs.now.since(at) < ROLLBACK_NOTICE);
+
+    // For example, the rollback of the stack has found the service on its target already.
+    let is_confirmed = find_last_step(&inputs.view.state, service).is_some_and(|(stack, step)| {
+        stack.deployment.outcome == Outcome::Succeeded
+            && matches!(step.phase, ServicePhase::Done | ServicePhase::Unchanged)
+            && Some(step.started_at) >= update.started_at
+    });
+
+    is_automatic && is_recent && !is_confirmed
 }

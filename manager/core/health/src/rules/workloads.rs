@@ -1,7 +1,7 @@
 //! Finds the problems of schedules, sidecars, placement, secrets, volumes and devices.
 
 use crate::{
-    Kind, Observations, Problem, Reason, Reference, has_container, node_name,
+    Kind, Observations, Problem, Reason, Reference, Repair, RepairAction, has_container, node_name,
     tally::{failed_run, is_suspended},
 };
 use std::time::Duration;
@@ -156,6 +156,7 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
     Some(Problem {
         task_id: task.filter(|task| has_container(task)).map(|task| task.id),
         health_output,
+        repair: Some(Repair::new(RepairAction::RunJob, name)),
         ..problem
     })
 }

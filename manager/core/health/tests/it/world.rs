@@ -3,12 +3,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 use swarm_access::{Principal, View};
-use swarm_health::{LoginFailure, Observations, Problem, SlowBackup, Tally, find_problems};
+use swarm_health::{
+    LoginFailure, Observations, Problem, RollbackTargets, SlowBackup, Tally, find_problems,
+};
 use swarm_state::{Batch, Change, Node, Object, Service, State, Task};
 use swarm_types::{
     Actor, ContainerSpec, Finding, NodeId, STACK_LABEL, ServiceId, ServiceSpec, StackPolicyId,
     TaskId, TaskState, Timestamp,
     access::{Rights, StackPolicy, UserRole},
+    deploy::ServiceRollback,
     routes::RouteList,
 };
 
@@ -132,6 +135,7 @@ impl World {
             autoscale_obstacles: &self.autoscale_obstacles,
             login_failures: &self.login_failures,
             slow_backups: &self.slow_backups,
+            rollbacks: &NoHistory,
         })
     }
 
@@ -157,6 +161,19 @@ impl World {
             matches!(&problems[..], [only] if only.cause.contains(part)),
             "expected {part:?} in {problems:?}"
         );
+    }
+}
+
+/// The stacks and services of this world have no earlier revision.
+struct NoHistory;
+
+impl RollbackTargets for NoHistory {
+    fn of_stack(&self, _: &View, _: &str) -> Option<u64> {
+        None
+    }
+
+    fn of_service(&self, _: &View, _: &Service) -> Option<ServiceRollback> {
+        None
     }
 }
 

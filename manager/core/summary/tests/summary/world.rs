@@ -202,6 +202,7 @@ impl World {
             autoscale_obstacles: &Default::default(),
             slow_backups: &[],
             login_failures: &[],
+            rollbacks: &swarm_deploy::DefaultRollbacks,
         })
     }
 

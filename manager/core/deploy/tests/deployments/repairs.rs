@@ -1,0 +1,82 @@
+//! Tests what the problems and the progress show after a failure, and the action that repairs it.
+
+use crate::world::World;
+use swarm_health::{Repair, RepairAction};
+use swarm_types::{
+    access::{Rights, UserRole},
+    deploy::{RollbackScope, ServicePhase},
+};
+
+/// `api` runs the new release, and `web` has returned to the old one by itself.
+fn after_mixed_deployment() -> World {
+    let mut world = World::deployed("api=1; web=1");
+    assert!(world.deploy("api=2; web=unhealthy reverts").starts_with("failed"));
+
+    world.run_for(30);
+    assert_eq!(world.images(), "api=2 web=1");
+    world
+}
+
+fn repairs(world: &World) -> Vec<Option<Repair>> {
+    world.problems(&world.view()).into_iter().map(|problem| problem.repair).collect()
+}
+
+#[test]
+fn each_problem_of_a_failed_deployment_has_the_rollback_that_ends_all() {
+    let mut world = after_mixed_deployment();
+    let rollback =
+        Repair { action: RepairAction::RollBackStack, name: "shop".into(), revision: Some(1) };
+    assert_eq!(repairs(&world), [Some(rollback.clone()), Some(rollback)]);
+
+    world.roll_back();
+
+    assert_eq!((&*world.finish(), &*world.images()), ("succeeded", "api=1 web=1"));
+    assert_eq!(repairs(&world), []);
+}
+
+#[test]
+fn a_failed_first_deployment_needs_another_file() {
+    let mut world = World::new();
+
+    assert!(world.deploy("web=unhealthy").starts_with("failed"));
+
+    let actions = Vec::from_iter(repairs(&world).into_iter().flatten().map(|own| own.action));
+    assert_eq!(actions, [RepairAction::EditStack]);
+}
+
+#[test]
+fn a_viewer_gets_the_advice_and_no_action() {
+    let world = after_mixed_deployment();
+    let mut view = world.view();
+    view.principal.rights =
+        Rights { role: UserRole::Viewer, stacks: ["shop".into()].into(), ..Rights::default() };
+
+    let problems = world.problems(&view);
+
+    assert_eq!(problems.len(), 2);
+    for problem in problems {
+        assert_eq!(problem.repair, None);
+        assert!(problem.advice.ends_with("`swarm stack rollback shop` returns to revision 1."));
+    }
+}
+
+#[test]
+fn a_service_that_finishes_after_the_verdict_is_done() {
+    let world = after_mixed_deployment();
+
+    let phases = Vec::from_iter(world.deployment().services.iter().map(|service| service.phase));
+
+    assert_eq!(phases, [ServicePhase::Done, ServicePhase::RolledBack]);
+}
+
+#[test]
+fn a_canary_that_a_client_has_rejected_is_no_problem_of_its_service() {
+    let mut world = World::deployed("web=1");
+    world.start("web=2 canary", RollbackScope::Service);
+    world.run_for(20);
+
+    world.roll_back_service("web");
+
+    let problems = world.problems(&world.view());
+    assert!(problems.iter().all(|problem| problem.check == "deployment"), "{problems:?}");
+}

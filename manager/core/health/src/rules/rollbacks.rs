@@ -1,0 +1,101 @@
+//! Offers the rollback that repairs a problem, as its action and in its advice.
+
+use crate::{Observations, Problem, Repair, RepairAction};
+use std::time::Duration;
+use swarm_planner::{cron::runs_on_update, rollbacks::has_just_rotated};
+use swarm_state::{DeploymentStep, Service, Stack, State};
+use swarm_types::{UpdateState, access::stack_of, deploy::Outcome};
+
+/// A fault may come from an update that completed this recently.
+const RECENT_UPDATE: Duration = Duration::from_secs(3600);
+
+pub(super) struct RollbackOffer {
+    repair: Repair,
+    advice: String,
+}
+
+impl RollbackOffer {
+    pub(super) fn of_stack(inputs: &Observations<'_>, name: &str) -> Option<Self> {
+        let number = inputs.rollbacks.of_stack(inputs.view, name)?;
+
+        Some(Self {
+            repair: Repair {
+                revision: Some(number),
+                ..Repair::new(RepairAction::RollBackStack, name)
+            },
+            advice: format!("`swarm stack rollback {name}` returns to revision {number}."),
+        })
+    }
+
+    /// If a failed deployment has changed the service, its whole stack returns. Otherwise the other
+    /// services would keep the new release.
+    pub(super) fn of_service(inputs: &Observations<'_>, service: &Service) -> Option<Self> {
+        if let Some(stack) = find_failed_stack(&inputs.view.state, service) {
+            return Self::of_stack(inputs, &stack.name);
+        }
+
+        let has_paused_rollback = service.is_paused() && service.is_rolled_back();
+        if !has_paused_rollback && !has_recent_update(inputs, service) {
+            return None;
+        }
+
+        let rollback = inputs.rollbacks.of_service(inputs.view, service)?;
+        let name = &service.current.spec.name;
+        let target = rollback.describe_target();
+        Some(Self {
+            repair: Repair {
+                revision: rollback.revision,
+                ..Repair::new(RepairAction::RollBackService, name)
+            },
+            advice: format!("`swarm service rollback {name}` returns to {target}."),
+        })
+    }
+}
+
+/// The rollback takes the place of another repair.
+pub(super) fn offer_rollback(problem: Problem, offer: Option<RollbackOffer>) -> Problem {
+    let Some(RollbackOffer { repair, advice }) = offer else { return problem };
+
+    let advice = format!("{} {advice}", problem.advice).trim_start().to_owned();
+    Problem { repair: Some(repair), advice, ..problem }
+}
+
+/// Returns the stack of the service, and the service's step in the last deployment.
+pub(super) fn find_last_step<'a>(
+    state: &'a State,
+    service: &Service,
+) -> Option<(&'a Stack, &'a DeploymentStep)> {
+    let stack: &Stack = state.stacks().named(stack_of(&service.current.spec.labels)?)?;
+    let mut steps = stack.deployment.steps.iter();
+    let step =
+        steps.find(|step| step.baseline.is_some_and(|baseline| baseline.id == service.id))?;
+    Some((stack, step))
+}
+
+/// Returns the stack if its last deployment has failed, and was the last client of the service.
+fn find_failed_stack<'a>(state: &'a State, service: &Service) -> Option<&'a Stack> {
+    let (stack, step) = find_last_step(state, service)?;
+    // The rollback of a stack leaves such a job as it is.
+    if stack.deployment.outcome != Outcome::Failed || runs_on_update(service) {
+        return None;
+    }
+
+    let is_deployed = step.owns_update || service.is_paused();
+    let has_later_client = service.revision.index > step.baseline?.revision_index
+        && !service.revision.created_by.is_empty();
+    if is_deployed && !has_later_client { Some(stack) } else { None }
+}
+
+fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {
+    let is_recent = service.update.as_ref().is_some_and(|update| {
+        matches!(update.state, UpdateState::Updating | UpdateState::Paused | UpdateState::Completed)
+            && update.completed_at.is_none_or(|at| inputs.now.since(at) < RECENT_UPDATE)
+    });
+
+    is_recent
+        && !has_just_rotated(&inputs.view.state, service)
+        && service
+            .previous
+            .as_ref()
+            .is_some_and(|previous| previous.template != service.current.template)
+}
