@@ -1,6 +1,6 @@
 import { split } from "shlex";
 import { can, fetchSummary } from "../api/connection.svelte";
-import { hasStatus, messageOf, request, withParams } from "../api/http";
+import { call, hasStatus, messageOf, request, withParams } from "../api/http";
 import { STACK_LABEL, type Platform, type ServiceSpec, type Versioned } from "../api/objects";
 import type { ServiceRow } from "../api/schema";
 import { count } from "../lib/format";
@@ -118,17 +118,28 @@ export async function changeEnvironment(row: ServiceRow): Promise<Action> {
   };
 }
 
-export async function rollBack(id: string): Promise<Action> {
-  const row = await fetchSummary("service", { service: id });
-  const service = await inspect(row);
-  if (!service.PreviousSpec) throw new Error(`${row.Name} has no previous version.`);
+/** The manager chooses the target, and the request that reaches it. */
+export async function rollBack(name: string): Promise<Action> {
+  const service = await inspect({ ID: encodeURIComponent(name) });
+  const id = service.ID;
+  const { Method, Revision } = await call("get", "/swarm/services/{id}/rollback-target", { id });
+  const target = Revision ? `revision ${Revision}` : "its previous version";
+  if (Method === "stay") throw new Error(`${name} is already rolled back to ${target}.`);
+  const restore = () => call("post", "/swarm/services/{id}/rollback", { id, query: { version: service.Version.Index } });
+  const compare = async () => {
+    const from = (await fetchSummary("history", { service: id })).Rows[0].Number;
+    return { objects: await call("get", "/swarm/services/{id}/diff", { id, query: { from, to: Revision ?? undefined } }) };
+  };
+  const methods = {
+    previous: planAndApply(service, () => {}, { rollback: "previous" }),
+    restore: { effect: "The number of replicas stays.", fetchPlan: compare, apply: restore },
+    resume: { effect: "This continues the paused rollback.", apply: restore },
+  };
+  const steps = methods[Method];
   return {
-    title: `Roll back ${row.Name}`,
+    title: `Roll ${name} back to ${target}`,
     verb: "Roll back",
-    preview: () => ({
-      command: command("service rollback", row.Name),
-      ...planAndApply(service, () => {}, { rollback: "previous" }),
-    }),
+    preview: () => ({ command: command("service rollback", name), ...steps }),
   };
 }
 

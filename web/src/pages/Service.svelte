@@ -58,9 +58,9 @@
   {#if service && can("deploy")}
     <button class="button" onclick={() => openAction(changeImage(service))}>Image</button>
     <button class="button" onclick={() => openAction(changeEnvironment(service))}>Environment</button>
-    {#if service.HasPreviousSpec && !service.Canary}<button class="button" onclick={() => openAction(rollBack(service.ID))}>
-        Roll back
-      </button>{/if}
+    {#if service.CanRollBack && !service.Canary}
+      <button class="button" onclick={() => openAction(rollBack(service.Name))}>Roll back</button>
+    {/if}
     <button class="button bad" onclick={() => openAction(removeService(service))}>Remove</button>
   {/if}
 </Heading>

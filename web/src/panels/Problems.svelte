@@ -3,6 +3,13 @@
   import { pathOf, pathTo, route } from "../lib/router.svelte";
 
   const LIMIT = 6;
+  const REPAIR_VERBS = {
+    "roll-back-stack": "Roll back the stack",
+    "roll-back-service": "Roll back",
+    "restart-service": "Restart",
+    "run-job": "Run again",
+    "remove-service": "Remove the service",
+  };
 
   export const problemParams = () => ({ limit: LIMIT, offset: route.param("problem") });
 </script>
@@ -13,7 +20,7 @@
   import { openAction } from "../actions/action.svelte";
   import { can } from "../api/connection.svelte";
   import type { Page } from "../api/objects";
-  import type { Problem } from "../api/schema";
+  import type { Problem, Repair } from "../api/schema";
   import HealthOutput from "../components/HealthOutput.svelte";
   import Pager from "../components/Pager.svelte";
   import Prose from "../components/Prose.svelte";
@@ -21,7 +28,7 @@
   import { count } from "../lib/format";
 
   let { problems }: { problems: Page<Problem> | undefined } = $props();
-  const rollBack = (id: string) => openAction(import("../actions/services").then((actions) => actions.rollBack(id)));
+  const openRepair = (repair: Repair) => openAction(import("../actions/repairs").then((actions) => actions.repairAction(repair)));
 </script>
 
 {#if problems?.Total}
@@ -31,7 +38,7 @@
       <Pager total={problems.Total} limit={LIMIT} param="problem" />
     </header>
     <ul class="divided">
-      {#each problems.Rows as { Severity, Since, Title, Cause, HealthOutput: output, Advice, Object: object, TaskID, SuggestsRollback }}
+      {#each problems.Rows as { Severity, Since, Title, Cause, HealthOutput: output, Advice, Object: object, TaskID, Repair: repair }}
         <li>
           <span class="symbol {Severity === 'error' ? 'bad' : 'warn'}" role="img" aria-label={Severity}>
             {#if Severity === "error"}<CircleAlert />{:else}<TriangleAlert />{/if}
@@ -46,9 +53,11 @@
           </div>
           <div class="row wrap">
             {#if TaskID && can("logs")}<a class="button" href={pathTo("tasks", TaskID, "logs")}>Show log</a>{/if}
-            {#if object && SuggestsRollback && can("deploy")}<button class="button" onclick={() => rollBack(object.ID)}>
-                Roll back
-              </button>{/if}
+            {#if repair?.Action === "edit-stack"}
+              <a class="button" href={pathTo("editor", repair.Name)}>Edit the stack</a>
+            {:else if repair}
+              <button class="button" onclick={() => openRepair(repair)}>{REPAIR_VERBS[repair.Action]}</button>
+            {/if}
             {#if object && pathOf(object) !== route.url.pathname}<a class="button" href={pathOf(object)}>Open {object.Kind}</a>{/if}
           </div>
         </li>

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { swarm } from "../cluster.js";
-import { confirm, follow, openDialog, press, see } from "../page.js";
+import { byRole, confirm, follow, openDialog, press, see } from "../page.js";
 
 const inspect = async () => JSON.parse(await swarm("service inspect site"))[0].Spec;
 
@@ -20,9 +20,11 @@ export default async function ({ logIn, checkAccessibility }) {
 
   await openDialog(page, "Roll back");
   await see(dialog, /web:2\S*\s+→\s+\S*web:1/);
+  await see(dialog, "Roll site back to revision 1");
   await see(dialog, "swarm service rollback site");
   await confirm(dialog, "Roll back");
   await page.getByRole("row", { name: /web:1.*Running/ }).waitFor();
+  await byRole(page, "button", "Roll back").waitFor({ state: "detached" });
   await press(page, /\d earlier/);
   await page.getByRole("row", { name: /web:2.*Stopped/ }).waitFor();
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { visit } from "../browser.js";
 import { swarm } from "../cluster.js";
-import { byRole, confirm, follow, openDialog, press, see } from "../page.js";
+import { byRole, confirm, follow, openDialog, press, problem, see } from "../page.js";
 
 const FILE = `services:
   web:
@@ -19,6 +19,7 @@ export default async function ({ logIn, checkAccessibility }) {
   await deployFromEditor(page, checkAccessibility);
   await updateFromEditor(page);
   await returnToFirstRevision(page, checkAccessibility);
+  await repairFailedDeployment(page, checkAccessibility);
   await decideOnCanaries(page, checkAccessibility);
 
   await swarm("service update --detach --label-add swarm.pin=true blog_web");
@@ -82,6 +83,28 @@ async function returnToFirstRevision(page, checkAccessibility) {
   await seeSuccess(page, 3);
 }
 
+/** `web` gets its new release, and the added service never starts. */
+async function repairFailedDeployment(page, checkAccessibility) {
+  const broken = "  broken: {image: swarm-test/exit, command: ['0', '3'], deploy: {restart_policy: {condition: none}}}";
+  await follow(page, "Edit");
+  await page.getByLabel("Variables").fill("TAG=2");
+  await paste(page, FILE.replace("\nsecrets:", `\n${broken}\nsecrets:`));
+  await confirm(await openDialog(page, "Show the plan"), "Deploy");
+  await see(page, /Deployment of revision 4\s+Failed/);
+  await see(byRole(page, "region", "Deployment").getByRole("listitem").filter({ hasText: "blog_web" }), "Done");
+
+  await visit(page, "");
+  const failure = problem(page, "The last deployment of blog failed");
+  await press(failure, "Roll back the stack");
+  const dialog = page.getByRole("dialog");
+  await see(dialog, "Roll blog back to revision 3");
+  await checkAccessibility(page);
+  await confirm(dialog, "Roll back");
+  await seeSuccess(page, 5);
+  assert.match(await swarm("service ls --filter name=blog_ --format '{{.Name}} {{.Image}}'"), /^blog_web \S*web:1$/);
+  await problem(page, "blog").first().waitFor({ state: "detached" });
+}
+
 async function decideOnCanaries(page, checkAccessibility) {
   await visit(page, "services/blog_web");
   const canary = byRole(page, "region", "Canary");
@@ -95,6 +118,7 @@ async function decideOnCanaries(page, checkAccessibility) {
     await confirm(await openDialog(page, verb), verb);
     await canary.waitFor({ state: "detached" });
     assert.match(await swarm("service ls --filter name=blog_web"), image);
+    assert.equal(await problem(page, "was rolled back").count(), 0);
   }
   await follow(page, "History");
   await confirm(await openDialog(page, "Roll back to 1"), "Roll back");
