@@ -267,7 +267,7 @@ impl<'a> VolumeRecords<'a> {
             let copy = self.get(&name).and_then(|volume| volume.copies.get(&node));
             if copy.is_some_and(|copy| copy.condition == CopyCondition::Empty) {
                 self.edit(&name).copies.entry(node).and_modify(|copy| {
-                    copy.condition = CopyCondition::Present;
+                    copy.condition = CopyCondition::Unchecked;
                     copy.is_blank = false;
                 });
             }

@@ -167,6 +167,7 @@ fn a_move_warns_once_of_each_container_that_restarts_in_place() {
         slot: 1,
         node: "n1".into(),
         sticky: true,
+        is_unchecked: false,
     });
 
     let warnings = predict_file_losses(&world.state, &uses);
