@@ -150,7 +150,7 @@ fn paused_update_names_the_reason(cluster: &Cluster) -> Result<()> {
     let output = swarm(
         cluster,
         &format!(
-            "service update --no-resolve-image --restart-delay 1h --entrypoint \"{CRASH}\" web"
+            "service update --no-resolve-image --update-failure-action pause --restart-delay 1h --entrypoint \"{CRASH}\" web"
         ),
     )?;
     output.fails_with("early termination of a task: non-zero exit (3)")?;

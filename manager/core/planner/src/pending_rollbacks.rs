@@ -2,6 +2,7 @@
 //!
 //! Invariant: what such a rollback needs stays: its quota, secrets, configs and networks.
 
+use crate::orchestrator::{failure_action, may_roll_back, named_failure_action};
 use std::sync::Arc;
 use swarm_specs::spec_diff::is_up_to_date;
 use swarm_state::{Service, Stack, StackRevision, State};
@@ -13,8 +14,7 @@ pub const ROLLBACK_HINT: &str = "; an update may still roll back to it";
 /// Returns the spec to which the planner may still roll back by itself.
 #[must_use]
 pub fn pending_rollback<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
-    let action = service.current.spec.update_config.as_ref()?.failure_action?;
-    if action != FailureAction::Rollback {
+    if !may_roll_back(service) {
         return None;
     }
     let previous = service.previous.as_ref()?;
@@ -51,7 +51,7 @@ pub fn list_rollback_users(
         let has_needed = service.previous.as_ref().is_some_and(|previous| needs(&previous.spec));
         let is_paused =
             service.update.as_ref().is_some_and(|update| update.state == UpdateState::Paused);
-        has_needed && (is_paused || pending_rollback(state, service).is_some())
+        has_needed && (is_paused || holds_previous_objects(state, service))
     });
 
     // A removed service holds nothing, so that a stack can be removed during its deployment.
@@ -65,6 +65,21 @@ pub fn list_rollback_users(
     users.sort_by_key(|service| service.id);
     users.dedup_by_key(|service| service.id);
     users
+}
+
+/// Scripts for Docker remove the old secret as soon as the new tasks run, which a health check puts
+/// minutes before the end of the update. So only a named action holds it for that long.
+fn holds_previous_objects(state: &State, service: &Service) -> bool {
+    if pending_rollback(state, service).is_none() {
+        return false;
+    }
+    if named_failure_action(service).is_some() {
+        return true;
+    }
+
+    let have_new_tasks_run =
+        service.rollout.as_ref().is_some_and(|rollout| !rollout.last_slot_done.is_zero());
+    !have_new_tasks_run && failure_action(state, service) == FailureAction::Rollback
 }
 
 /// Returns the revision to which the running deployment of the stack returns, now or if it fails.

@@ -36,10 +36,38 @@ use swarm_types::{
 /// Lets the planner ask before a rollback, a promotion, a run or a reload.
 pub const USER_DATA_ADMISSION: SpecAdmission = SpecAdmission {
     check_use: |state, stored| check_user_data(state, stored).map_err(|denial| denial.0),
+    check_fallback: |state, failed, fallback| {
+        check_fallback(state, failed, &fallback.spec).map_err(|denial| denial.0)
+    },
     check_reload: |state, stored, task| {
         check_reload(state, stored, task).map_err(|denial| denial.0)
     },
 };
+
+/// A deployer can make its own update fail, and must not regain an admin's privileged spec that way.
+fn check_fallback(
+    state: &State,
+    failed: &StoredSpec,
+    fallback: &ServiceSpec,
+) -> Result<(), Denial> {
+    let labels = &failed.spec.labels;
+    let (Some(author), Some(stack)) = (failed.limited_author.as_deref(), stack_of(labels)) else {
+        return Ok(());
+    };
+    if state.access().restriction(labels).is_none() {
+        return Ok(());
+    }
+
+    let view = View { state: state.clone(), principal: Principal::deployer(author, stack) };
+    if Admission::of_stack(&view, stack).is_privileged(fallback) {
+        return Err(Denial(format!(
+            "{author} wrote the update, and the previous spec reaches a host or another stack \
+             without a grant"
+        )));
+    }
+
+    Ok(())
+}
 
 /// A reload writes files into a task and sends it a signal. So the author of the spec, or else that
 /// of the files, must be able to enter it.

@@ -18,7 +18,7 @@
 //! `departures` advises on a copy that its slot has left, and `wait_advice` on one that it awaits.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
-//! nodes.
+//! nodes. `lasting_data` says whether a service has any data.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
@@ -39,6 +39,7 @@ pub(crate) mod conditions;
 mod contents;
 pub mod departures;
 pub mod image_volumes;
+mod lasting_data;
 pub mod members;
 pub mod missing_data;
 mod mount_plan;
@@ -67,6 +68,7 @@ pub use conditions::{
     unsettled_copies, withdraw_blank_reports,
 };
 pub use image_volumes::{first_start_timeout, image_volume_rules, keeps_image_volumes};
+pub use lasting_data::has_lasting_data;
 pub use members::has_backup_name;
 pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
 pub use mounts::{

@@ -1,6 +1,6 @@
 //! Tests the correction of timestamps after a leader's clock was ahead.
 
-use crate::world::{World, routed};
+use crate::{updates::pausing, world::{World, routed}};
 use swarm_planner::{CHANGES_PER_PASS_MAX, Planner};
 use swarm_types::{FailureAction, ServiceSpec, TaskState, UpdateConfig};
 
@@ -60,7 +60,7 @@ fn an_update_keeps_its_delay_when_the_clock_is_set_back() {
 
 #[test]
 fn a_failure_counts_for_the_update_though_the_clock_was_set_back() {
-    let mut world = World::with_nodes(2).service("web", 3).settled();
+    let mut world = World::with_nodes(2).service_with("web", 3, pausing(|_| {})).settled();
     world.image("web", "broken");
     world.settle();
     world.set_clock_back(TWO_HOURS);
@@ -73,10 +73,10 @@ fn a_failure_counts_for_the_update_though_the_clock_was_set_back() {
 #[test]
 fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() {
     let slowly = |spec: &mut ServiceSpec| {
-        let delay = 30_000_000_000;
-        let monitor = Some(100_000_000_000);
-        spec.update_config =
-            Some(UpdateConfig { parallelism: 1, delay, monitor, ..UpdateConfig::default() });
+        pausing(|config| {
+            config.delay = 30_000_000_000;
+            config.monitor = Some(100_000_000_000);
+        })(spec);
     };
     // The update's start is either within the tolerated skew or already in the past.
     for (seconds_since, seconds_ahead, task) in [(65, 120, "web.3"), (95, 90, "web.2")] {
@@ -99,7 +99,7 @@ fn tasks_stay_with_their_update_when_the_clock_is_set_back_by_a_minute_or_two() 
 
 #[test]
 fn a_leader_with_a_slightly_slow_clock_still_monitors_the_update() {
-    let mut world = World::with_nodes(2).service("web", 3).settled();
+    let mut world = World::with_nodes(2).service_with("web", 3, pausing(|_| {})).settled();
     world.advance(100);
     world.image("web", "image:2");
     world.step();

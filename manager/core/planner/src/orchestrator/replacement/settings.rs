@@ -11,7 +11,7 @@ use swarm_specs::{
     service_status::replicas,
 };
 use swarm_state::{Service, State, Task};
-use swarm_types::{FailureAction, HealthConfig, Timestamp, readiness::read_ready_timeout};
+use swarm_types::{HealthConfig, Timestamp, readiness::read_ready_timeout};
 
 /// The engine's defaults for a health check.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
@@ -24,7 +24,6 @@ pub struct UpdateSettings {
     pub parallelism: usize,
     pub(crate) delay: Duration,
     pub(crate) monitor: Duration,
-    pub(crate) failure_action: FailureAction,
     pub(crate) max_failure_ratio: f32,
     pub start_first: bool,
     /// A new task must run within this time.
@@ -65,7 +64,6 @@ impl UpdateSettings {
             delay,
             // A monitor period shorter than the delay would miss failures during the delay.
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
-            failure_action: config.failure_action.unwrap_or_default(),
             max_failure_ratio: config.max_failure_ratio,
             start_first: starts_first(service),
             // The old task may take two periods: one for its open requests, and one after its stop

@@ -111,6 +111,7 @@ fn a_paused_update_hides_no_loss() {
     let mut world = with_spare_node(World::with_nodes(1).service_with("wiki", 1, |spec| {
         in_place(spec);
         spec.update_config.get_or_insert_default().order = Some(UpdateOrder::StartFirst);
+        spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Pause);
     }));
     world.image("wiki", "broken");
     world.step();

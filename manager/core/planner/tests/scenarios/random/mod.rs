@@ -445,7 +445,11 @@ fn change_spec(spec: &mut ServiceSpec, kind: u8) {
         }
         8 => spec.endpoint_spec = None,
         9 => update(spec, &|c| c.order = Some(UpdateOrder::StartFirst)),
-        10 => update(spec, &|c| c.failure_action = Some(FailureAction::Rollback)),
+        10 => {
+            let action =
+                if kind & 32 == 0 { FailureAction::Rollback } else { FailureAction::Pause };
+            update(spec, &|c| c.failure_action = Some(action));
+        }
         11 => update(spec, &|c| {
             (c.parallelism, c.failure_action) = (0, Some(FailureAction::Continue))
         }),
@@ -596,10 +600,10 @@ proptest! {
     #[test]
     fn an_update_ends_completed_paused_or_rolled_back(
         (is_global, parallelism, start_first, action, ratio, restarts) in
-            (any::<bool>(), 0_u64..4, any::<bool>(), 0_usize..3, 0_u8..4, 0_u64..3),
+            (any::<bool>(), 0_u64..4, any::<bool>(), 0_usize..4, 0_u8..4, 0_u64..3),
         outcomes in prop::collection::vec(0_u8..6, 40),
     ) {
-        let action = Some([FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback][action]);
+        let action = [None, Some(FailureAction::Pause), Some(FailureAction::Continue), Some(FailureAction::Rollback)][action];
         let order = Some(if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst });
         let max_failure_ratio = f32::from(ratio) / 4.0;
         let config = UpdateConfig { parallelism, order, failure_action: action, max_failure_ratio, ..UpdateConfig::default() };
@@ -640,6 +644,8 @@ proptest! {
         }
         let state = chaos.world.get("web").update.as_ref().map(|u| u.state);
         prop_assert!(!matches!(state, None | Some(UpdateState::Updating | UpdateState::RollbackStarted)), "{state:?}\n{}", chaos.world.tasks("web"));
+        // The service has no data, so only a named action leaves its update paused.
+        prop_assert!(action.is_some() || state != Some(UpdateState::Paused), "{}", chaos.world.update_status("web"));
     }
 }
 

@@ -96,7 +96,7 @@ proptest! {
         prop_assert!(world.state.applied() == applied && !rebalance_status(&world.state).is_running(), "{tasks}");
         let is_stuck = |name: &str| {
             let mut tasks = world.state.tasks_of_service(world.get(name).id);
-            tasks.any(|task| is_desired(task) && is_unschedulable(task)) || world.update_status(name).starts_with("paused")
+            tasks.any(|task| is_desired(task) && is_unschedulable(task)) || world.get(name).is_paused()
         };
         for (name, affinity) in rules(&world).filter(|(name, _)| !is_stuck(name)) {
             prop_assert!(affinity.never_with.iter().all(|rival| is_stuck(rival) || !share_a_node(&world, name, rival)), "{name}\n{tasks}");

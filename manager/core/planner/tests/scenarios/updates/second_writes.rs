@@ -113,7 +113,7 @@ fn scaling_down_before_an_update_fails_keeps_an_old_replica() {
 
 #[test]
 fn scaling_down_before_the_first_new_task_runs_keeps_an_old_replica() {
-    let policy = configure(|config| config.delay = seconds(30));
+    let policy = pausing(|config| config.delay = seconds(30));
     let mut world = World::with_nodes(3).service_with("web", 3, policy).settled();
     world.image("web", "broken");
     world.step();
@@ -129,7 +129,7 @@ fn scaling_down_before_the_first_new_task_runs_keeps_an_old_replica() {
 
 #[test]
 fn scaling_down_keeps_no_new_task_after_another_one_has_failed() {
-    let policy = configure(|config| {
+    let policy = pausing(|config| {
         config.delay = seconds(30);
         config.parallelism = 2;
     });
