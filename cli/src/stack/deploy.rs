@@ -88,7 +88,11 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
     let query = args.to.map(|number| format!("?to={number}")).unwrap_or_default();
     let path = args.quorum.add_to(&(paths::roll_back_stack(name) + &query));
-    let started = endpoint::post(&path, &(), cli).await?;
+    let started: DeployStarted = endpoint::post(&path, &(), cli).await?;
+
+    if let Some(number) = started.restores {
+        print_line(&format!("Rolling back stack {name} to revision {number}"))?;
+    }
     report(started, &args.wait, name, cli).await
 }
 

@@ -240,7 +240,7 @@ fn each_command_fails_beside_a_stopped_dependency() {
     for line in ["service update --env-add A=1 web", "service scale web=1", "service rollback web"]
     {
         let run = daemon.run(line);
-        assert_eq!((run.err.as_str(), run.code), ("web depends on db\n", 1), "{line}");
+        assert_eq!((run.err.lines().last(), run.code), (Some("web depends on db"), 1), "{line}");
     }
 }
 

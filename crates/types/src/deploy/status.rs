@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 pub struct DeployStarted {
     /// The [`Deployment::number`].
     pub number: u64,
+    /// The revision to which a rollback returns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
     pub changes: Vec<ObjectChange>,
     /// What becomes true with this deployment. It needs no action.
     pub notes: Vec<String>,
@@ -62,6 +65,9 @@ pub struct Revision {
     pub outcome: Outcome,
     /// Summarizes the change, such as "rollback to 3".
     pub description: String,
+    /// The revision to which this one has returned, if it is a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
 }
 
 /// A canary that waits for its promotion.

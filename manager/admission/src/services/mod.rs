@@ -422,7 +422,7 @@ impl StatefulSteps for UpdateService {
         };
 
         // A rollback whose spec has gained limits, constraints or a rotation is stored as an
-        // update.
+        // update, and then marked as a rollback.
         let is_exact_rollback =
             !keeps_rotation && previous.is_some_and(|previous| *previous.spec == spec);
         let mut changes = if is_exact_rollback {
@@ -457,7 +457,7 @@ impl StatefulSteps for UpdateService {
         for change in &mut changes {
             if let Change::Put { object: Object::Service(updated), .. } = change {
                 finish_update(Arc::make_mut(updated), self.is_rollback(), drops_previous)?;
-                if keeps_rotation {
+                if self.spec.is_none() && !is_exact_rollback {
                     start_rollback(
                         Arc::make_mut(updated),
                         "manually requested rollback",

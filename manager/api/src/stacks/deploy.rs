@@ -230,11 +230,8 @@ impl AdmittedDeployment {
         name: &str,
     ) -> ApiResult<WritePlan<DeployStarted>> {
         let now = crate::now();
-        let restores = self
-            .options
-            .restores
-            .map(|number| format!(", to revision {number}"))
-            .unwrap_or_default();
+        let restores = self.options.restores;
+        let target = restores.map(|number| format!(", to revision {number}")).unwrap_or_default();
 
         let (number, changes) = start_deployment(
             staging.state(),
@@ -257,14 +254,12 @@ impl AdmittedDeployment {
             .map_or(0, |entry| entry.api.number);
         let started = DeployStarted {
             number,
+            restores,
             changes: self.plan.changes,
             notes: self.plan.notes,
             warnings: self.plan.warnings,
         };
-        Ok(WritePlan {
-            detail: format!("revision {revision}{restores}"),
-            ..staging.finish(started)
-        })
+        Ok(WritePlan { detail: format!("revision {revision}{target}"), ..staging.finish(started) })
     }
 }
 

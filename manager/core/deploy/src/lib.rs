@@ -11,6 +11,8 @@
 //! - A step and the record of it are in one batch, so no step runs twice.
 //! - Changed data becomes the current version of a secret only at the end, so a failed migration
 //!   changes no other service.
+//! - A rollback that names no revision never returns to one that a rollback has left
+//!   (`history/left.rs`), and its repetition has the same target.
 //! - A plan and a revision name the versions of secrets, and hold neither their data nor a digest.
 //! - The change of another client fails a deployment, because the next step would undo that change.
 //! - The batch that fails or rolls back a deployment cancels its waiting migrations
@@ -36,6 +38,7 @@ mod order;
 mod plan;
 mod project;
 mod remarks;
+mod repairs;
 mod service_history;
 
 pub use deployment::*;
@@ -54,4 +57,7 @@ pub use project::{
     list_routed_images, plan_images, plan_project, replaces_task, survey_request,
 };
 pub use remarks::Remarks;
-pub use service_history::{RollbackTarget, diff_service_revisions, restored_spec, rollback_target};
+pub use repairs::DefaultRollbacks;
+pub use service_history::{
+    RollbackTarget, choose_service_rollback, diff_service_revisions, restored_spec, rollback_target,
+};

@@ -8,6 +8,7 @@
 //! Invariants:
 //! - `rules/` is the only source of problems, so all clients agree.
 //! - A problem names only what its [`swarm_access::View`] shows.
+//! - A problem has at most one [`Repair`], and only one that its client may take.
 //! - A normal start, update or drain is no problem.
 //! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does
 //!   not flicker.
@@ -41,6 +42,7 @@ mod progress;
 mod backups;
 mod observations;
 mod problem;
+mod repair;
 mod rules;
 
 mod alerts;
@@ -62,6 +64,7 @@ pub use progress::{
 };
 pub use reasons::{Reason, explain_cause, explain_last_crash, health_output};
 pub use reference::{Kind, NaturalOrder, Reference, node_name};
+pub use repair::{Repair, RepairAction, RollbackTargets};
 pub use rules::{
     find_problems,
     nodes::{advise_absent_node, merge_nodes},

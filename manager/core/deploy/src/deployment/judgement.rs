@@ -93,7 +93,13 @@ impl Judge<'_> {
                 return Vec::new();
             }
 
-            let resumed = Service { update: None, ..service.clone() };
+            // A rollback stays one, so that its next failure does not return to the spec that it
+            // has left.
+            let mut resumed = Service { update: None, ..service.clone() };
+            if service.is_rolled_back() {
+                let message = "rollback of the stack";
+                swarm_planner::commands::start_rollback(&mut resumed, message, self.time.now);
+            }
             return vec![Change::update(Object::Service(Arc::new(resumed)))];
         }
 

@@ -263,6 +263,7 @@ fn the_doctor_advises_a_rollback_only_after_a_success() {
             autoscale_obstacles: &Default::default(),
             slow_backups: &[],
             login_failures: &[],
+            rollbacks: &swarm_deploy::DefaultRollbacks,
         });
         let problem = problems.iter().find(|problem| problem.check == "deployment").unwrap();
         assert_eq!(problem.advice.contains("stack rollback"), has_succeeded);

@@ -1,6 +1,9 @@
 //! Tests the correction of timestamps after a leader's clock was ahead.
 
-use crate::{updates::pausing, world::{World, routed}};
+use crate::{
+    updates::pausing,
+    world::{World, routed},
+};
 use swarm_planner::{CHANGES_PER_PASS_MAX, Planner};
 use swarm_types::{FailureAction, ServiceSpec, TaskState, UpdateConfig};
 

@@ -256,8 +256,8 @@ fn a_paused_update_suggests_a_rollback() {
         world.run(10);
     }
     assert_eq!(
-        columns(&world.problems(""), "Title SuggestsRollback"),
-        ["The update of web is paused | true"]
+        columns(&world.problems(""), "Title Repair/Action"),
+        ["The update of web is paused | roll-back-service"]
     );
     assert!(world.problem_text("").contains("The image missing is not available"));
 }
