@@ -26,7 +26,8 @@ use swarm_access::{
     user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
 };
 use swarm_data::volumes::{
-    SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers, track_writers,
+    SecondWriterError, SharedCopyError, check_shared_copies, check_sole_writers,
+    check_unlisted_takeover, track_writers,
 };
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
@@ -172,6 +173,7 @@ impl StatefulSteps for CreateService {
         set_registry_auth(&mut changes, self.auth.clone());
         set_limited_author(&mut changes, limited_author);
         track_writers(state, &mut changes, self.connection);
+        check_unlisted_takeover(state, id, &changes).map_err(ApiError::failed_precondition)?;
 
         // The plan of a stack has the data warnings for all its services.
         let warning = if self.step.is_none() {

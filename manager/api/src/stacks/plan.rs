@@ -26,7 +26,7 @@ use swarm_admission::{
     stacks::staging::{ServiceStep, Staging, require_stack},
     status::{ApiResult, json},
 };
-use swarm_data::volumes::contested_sticky_data;
+use swarm_data::volumes::{check_takeover, contested_sticky_data};
 use swarm_deploy::{
     ExposedPorts, PlannedStack, Remarks, Surveys, add_route_ports, as_added, deploy_order,
     describe_removal, describe_service, plan_images, plan_project, replaces_task, takes_over,
@@ -304,6 +304,11 @@ impl DryRun<'_> {
 
         self.describe_services(view, staging.view(), &staged, &pruned);
         if self.refusal.is_none() {
+            let written = staged.iter().filter(|(_, is_written)| *is_written).map(|(id, _)| *id);
+            let takeover =
+                check_takeover(&view.state, staging.state(), &Vec::from_iter(written), &pruned);
+            self.record(takeover.map_err(ApiError::failed_precondition));
+
             self.record(check_new_data(staging.clone(), &self.versions, &pruned));
             self.check_feasibility(&view.state, request, order, &pruned);
         }

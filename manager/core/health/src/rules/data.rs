@@ -60,7 +60,8 @@ pub(super) fn check_newer_copies(Observations { view, .. }: &Observations<'_>) -
         let name = &volume.name;
         for NewerCopy { node, replaced_at, cause, advice } in newer_copies(&view.state, volume) {
             let subject = Reference::new(Kind::Volume, &format!("{name}@{node}"), name);
-            let title = format!("Node {} has a newer copy", view.state.hostname(node));
+            let host = view.state.hostname(node);
+            let title = format!("Node {host} has files that the current data may lack");
             let advice = if view.principal.is_cluster_admin() {
                 advice
             } else {
