@@ -13,8 +13,7 @@ use crate::project::{
 use std::path::Path;
 use swarm_types::{
     NodeId, ServiceSpec,
-    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{DISPOSABLE_LABEL, Storage, declared_targets, is_bind_path},
+    claims::{Storage, include_target, is_bind_path},
     deploy::{ProjectFile, RelativeBind, StackSpec},
 };
 
@@ -338,23 +337,16 @@ impl<'a> FileSource<'a> {
 /// The spec has only the absolute path, so a label tells the backups that it is a part of the
 /// project. The labels of the file win.
 fn include_in_backups(spec: &mut ServiceSpec, path: &str) {
-    let labels = [INCLUDE_LABEL, EXCLUDE_LABEL, DISPOSABLE_LABEL];
-    let declared =
-        Vec::from_iter(labels.into_iter().flat_map(|label| declared_targets(&spec.labels, label)));
-
-    let mut targets = Vec::from_iter(spec.labels.get(INCLUDE_LABEL).map(String::as_str));
+    let mut targets = Vec::new();
     for mount in mounts_of(spec).filter(|mount| source_of(mount) == path) {
-        // A label cannot list a target with a comma. Each run then names that bind as missing.
-        let is_listable = mount.target.starts_with('/') && !mount.target.contains(',');
-        let has_files = Storage::of(mount) == Some(Storage::Bind);
-        if has_files && is_listable && !declared.contains(&Path::new(&mount.target)) {
-            targets.push(&mount.target);
+        if Storage::of(mount) == Some(Storage::Bind) {
+            targets.push(mount.target.clone());
         }
     }
 
-    let value = targets.join(",");
-    if !value.is_empty() {
-        spec.labels.insert(INCLUDE_LABEL.to_owned(), value);
+    // A label cannot list a target with a comma. Each run then names that bind as missing.
+    for target in targets {
+        include_target(&mut spec.labels, &target);
     }
 }
 
