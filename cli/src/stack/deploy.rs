@@ -7,7 +7,7 @@ use super::{endpoint, wait};
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, values};
 use crate::error::{CliError, CliResult};
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use swarm_client::paths;
@@ -108,10 +108,18 @@ async fn report(
     print_actions(&others)?;
     print_remarks(&started.notes, &started.warnings);
 
-    if !flags.detach.unwrap_or_default() {
-        wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;
+    if flags.detach.unwrap_or_default() {
+        return print_actions(&removals);
     }
-    print_actions(&removals)
+
+    wait::wait(name, started.number, flags.quiet.unwrap_or_default(), cli).await?;
+    print_actions(&removals)?;
+
+    // The new revision serves, so a pruned task on a node that is down fails no deployment.
+    if let Err(left) = super::rm::wait_for_removed(name, &removals, cli).await {
+        warn(&format!("WARNING: {left}"));
+    }
+    Ok(())
 }
 
 /// Prints the lines of `docker stack deploy` and `docker stack rm`.

@@ -15,8 +15,6 @@ use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// 128 + SIGINT. The old root is trusted until the rotation has finished.
-const INTERRUPTED: u8 = 130;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct CaArgs {
@@ -160,7 +158,7 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Swarm> {
                          Use `swarm node ls` to check progress.\n",
                     )?;
                 }
-                return Err(CliError::silent(INTERRUPTED));
+                return Err(CliError::interrupted());
             }
         }
     }

@@ -176,7 +176,7 @@ fn the_disk_of_the_worker_is_full(site: &ClusterWithBucket) -> Result<()> {
 
     site.shell(WORKER, "umount --lazy small")?.ok()?;
     site.shell(1, "swarm backup run")?.fails_with("is not mounted")?;
-    site.shell(1, "swarm service rm bound")?.ok().map(drop)
+    site.shell(1, "swarm service rm -d bound")?.ok().map(drop)
 }
 
 fn a_dead_host_returns(site: &ClusterWithBucket) -> Result<()> {

@@ -181,7 +181,9 @@ impl<'a> TestStack<'a> {
 
 impl Drop for TestStack<'_> {
     fn drop(&mut self) {
-        if let Err(error) = self.swarm(&format!("stack rm {}", self.name)).and_then(Output::ok) {
+        if let Err(error) =
+            self.swarm(&format!("stack rm --detach {}", self.name)).and_then(Output::ok)
+        {
             println!("could not remove stack {}: {error}", self.name);
         }
     }

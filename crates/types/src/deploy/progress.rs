@@ -60,6 +60,8 @@ text_enum! {
         /// A member does not stop before the others can do without it.
         HeldStop = "held stop",
         NotListening = "not listening",
+        /// Another program of a node answers on a port of the service.
+        PortTaken = "port taken",
         NoNode = "no node",
         /// The constraints exclude the node of a task's data.
         ApartFromData = "apart from data",

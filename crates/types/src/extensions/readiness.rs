@@ -106,8 +106,8 @@ impl PortRule {
     }
 }
 
-/// What the agent has last seen in the socket table of a task without a health check. It stops
-/// looking once the task is ready.
+/// What the agent has last seen in the socket table of a task. It stops looking once the task
+/// listens as it should.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Listening {

@@ -159,7 +159,7 @@ pub struct TaskStatus {
     /// the stored state `running` from its start. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckState>,
-    /// `None` for a task with a health check, and for one that neither listens nor has to. The API
+    /// `None` for a task that neither listens nor has to. The API
     /// shows it only while a port is missing. Docker does not have this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listening: Option<Box<Listening>>,

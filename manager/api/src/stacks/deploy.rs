@@ -53,7 +53,7 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
         require_stack(&view, name)?;
         ProjectFacts::gather(context, &view, name, &body).await?
     } else {
-        ProjectFacts::default()
+        ProjectFacts::of_ports(context, &body).await
     };
 
     let plan_write = |view: &View| {
@@ -63,9 +63,9 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
         let dependencies: BTreeMap<_, _> =
             services.iter().map(|service| (&service.spec.name, &service.depends_on)).collect();
         let mut revision = capture_revision(&run.outcome, name, &mut rand::random::<[u8; 16]>);
-        revision
-            .services
-            .retain(|service| !body.prune || dependencies.contains_key(&service.spec.name));
+        revision.services.retain(|service| {
+            dependencies.contains_key(&service.spec.name) || !body.prunes(&service.spec.name)
+        });
         for service in &mut revision.services {
             service.depends_on =
                 dependencies.get(&service.spec.name).map(|list| list.to_vec()).unwrap_or_default();

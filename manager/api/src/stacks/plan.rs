@@ -4,7 +4,7 @@ use super::exposed_ports::read_exposed_ports;
 use crate::{
     Context,
     networks::address_shortage_warnings,
-    services::adopted_mounts::reverted_mount_warnings,
+    services::{adopted_mounts::reverted_mount_warnings, taken_ports::PortSurvey},
     summaries::run_in_turn,
     volumes::project_survey::{check_new_writers, survey_nodes},
 };
@@ -84,9 +84,16 @@ pub(crate) async fn plan(context: &Context, request: &ApiRequest, view: &View) -
 pub(crate) struct ProjectFacts {
     surveys: Surveys,
     exposed_ports: ExposedPorts,
+    ports: PortSurvey,
 }
 
 impl ProjectFacts {
+    /// A stack that has nothing to do with a project needs only the survey of its ports.
+    pub(crate) async fn of_ports(context: &Context, request: &DeployRequest) -> Self {
+        let specs = Vec::from_iter(request.stack.services.iter().map(|service| &service.spec));
+        Self { ports: PortSurvey::gather(context, &specs).await, ..Self::default() }
+    }
+
     pub(crate) async fn gather(
         context: &Context,
         view: &View,
@@ -103,7 +110,7 @@ impl ProjectFacts {
             survey_nodes(context, view, stack, &request.stack),
             Box::pin(read_exposed_ports(context, view, stack, request)),
         );
-        Ok(Self { surveys: surveys?, exposed_ports })
+        Ok(Self { surveys: surveys?, exposed_ports, ..Self::of_ports(context, request).await })
     }
 }
 
@@ -176,6 +183,17 @@ pub(crate) fn dry_run<'a>(
     // The services would only miss the refused objects.
     if run.refusal.is_none() {
         run.stage_services(view, request, &order);
+    }
+
+    // A client learns only of the ports that it may publish.
+    if run.refusal.is_none() {
+        for spec in request.stack.services.iter().map(|service| &service.spec) {
+            let result = facts.ports.check(view, spec);
+            run.record(result.map_err(|error| ApiError::Stack {
+                status: error.status(),
+                message: format!("service {}: {error}", spec.name),
+            }));
+        }
     }
 
     for (task, message) in project.irreplaceable_tasks {
@@ -287,7 +305,10 @@ impl DryRun<'_> {
         }
 
         let mut staging = self.prepared.clone();
-        let pruned = if request.prune { staging.services_beside(&steps) } else { BTreeSet::new() };
+        let mut pruned = staging.services_beside(&steps);
+        pruned.retain(|id| {
+            view.state.service(*id).is_some_and(|old| request.prunes(&old.current.spec.name))
+        });
         let results = staging.put_each_service(&steps, &self.versions, &pruned);
         let staged: Vec<_> = results.into_iter().filter_map(|result| self.record(result)).collect();
         self.plan.warnings.append(&mut staging.warnings);
@@ -507,7 +528,7 @@ fn creation(kind: ObjectKind, name: &str, fields: Vec<FieldChange>) -> ObjectCha
 /// error reveals an object of another stack.
 fn check_request(view: &View, stack: &str, request: &DeployRequest) -> ApiResult<Vec<usize>> {
     require_stack(view, stack)?;
-    let StackSpec { networks, secrets, configs, services, project: _ } = &request.stack;
+    let StackSpec { networks, secrets, configs, services, .. } = &request.stack;
     if networks.len() + secrets.len() + configs.len() + services.len() > STACK_OBJECTS_MAX {
         return Err(ApiError::TooManyItems { items: "objects", limit: STACK_OBJECTS_MAX });
     }

@@ -31,6 +31,7 @@ mod reference;
 mod usage;
 
 mod clean_exit;
+mod last_step;
 mod reasons;
 mod relapses;
 mod slots;

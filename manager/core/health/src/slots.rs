@@ -1,6 +1,9 @@
 //! Decides the phase of a task, and whether a fault keeps its slot from running.
 
-use crate::clean_exit::{CleanExit, is_missed, is_recycled};
+use crate::{
+    clean_exit::{CleanExit, is_missed, is_recycled},
+    last_step::find_last_step,
+};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 use swarm_planner::{orchestrator::UpdateSettings, waiting::is_slow_start};
@@ -9,7 +12,10 @@ use swarm_specs::{
     predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable},
 };
 use swarm_state::{IdMap, State, Task};
-use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp};
+use swarm_types::{
+    NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp,
+    deploy::ServicePhase,
+};
 
 /// A task in a crash loop counts as running only after this time, so that its problem does not
 /// flicker.
@@ -174,13 +180,19 @@ impl Fault {
     }
 }
 
-/// A program may open its port late, so the wait is only slow until the timeout of the start.
+/// A program may open its port late, so the wait is only slow until the timeout of the start or
+/// of its deployment.
 fn judge_port_wait(state: &State, task: &Task, now: Timestamp) -> Option<FaultKind> {
     let since = task.awaits_port_since()?;
     let service = state.service(task.service_id?)?;
     let restarted_at = task.last_crash_at().unwrap_or_default();
 
-    if now >= UpdateSettings::of(service).start_deadline(task, restarted_at) {
+    let has_timed_out = now >= UpdateSettings::of(service).start_deadline(task, restarted_at)
+        || find_last_step(state, service).is_some_and(|(stack, step)| {
+            step.phase == ServicePhase::Failed && since < stack.deployment.progressed_at
+        });
+
+    if has_timed_out {
         Some(FaultKind::Blocked)
     } else if now.since(since) > ERROR_GRACE {
         Some(FaultKind::Slow)

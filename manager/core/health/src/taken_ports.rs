@@ -26,12 +26,16 @@ impl TakenServicePort {
     /// Only an admin of the cluster learns what runs on a host.
     #[must_use]
     pub fn describe(&self, view: &View) -> String {
+        self.describe_in(&view.state, view.principal.is_cluster_admin())
+    }
+
+    pub(crate) fn describe_in(&self, state: &State, shows_program: bool) -> String {
         let mut taken = self.taken.clone();
-        if !view.principal.is_cluster_admin() {
+        if !shows_program {
             taken.program = None;
         }
 
-        let text = format!("{} of node {}", taken.describe(), view.state.hostname(self.node));
+        let text = format!("{} of node {}", taken.describe(), state.hostname(self.node));
         if self.is_of_proxy {
             format!("{text}, so the proxy serves no route there; stop that program")
         } else {

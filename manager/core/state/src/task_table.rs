@@ -17,6 +17,8 @@ pub struct TaskClass {
     pub is_in_service: bool,
     pub is_fallback: bool,
     pub awaits_port: bool,
+    /// The task has not ended, and it or its predecessor has listened.
+    pub is_listener: bool,
 }
 
 impl TaskClass {
@@ -29,6 +31,7 @@ impl TaskClass {
             is_in_service: task.is_in_service(),
             is_fallback: task.is_fallback(),
             awaits_port: task.awaits_port(),
+            is_listener: task.has_listened() && !task.status.state.is_terminal(),
         }
     }
 }

@@ -195,7 +195,7 @@ pub(crate) fn force(cluster: &Cluster) -> Result<()> {
 pub(crate) fn removal(cluster: &Cluster) -> Result<()> {
     create(cluster, &format!("--name gone --replicas 3 {SLEEP}"))?;
     let tasks = texts_at(&cluster.wait_running("gone", 3, TIMEOUT)?, "/ID");
-    expect_lines(cluster, "service rm gone", &["gone"])?;
+    expect_lines(cluster, "service rm --detach gone", &["gone"])?;
     // The name is free at once, though the old containers may still be stopping.
     create(cluster, &format!("--name gone --replicas 2 {SLEEP}"))?;
     cluster.wait_running("gone", 2, TIMEOUT)?;

@@ -4,8 +4,8 @@
 //! as `running` says that the port is missing, and a second one follows when it opens.
 //!
 //! The agent judges each new process, and a running one if its routes change. So a task that has
-//! run since before the agent started keeps its verdict. The agent reads such a task only to learn
-//! whether it listens at all, which its successor then has to do.
+//! run since before the agent started keeps its verdict. The agent reads such a task, and one with
+//! a health check, only to learn whether it listens at all. That tells a server from a worker.
 
 use super::{Actor, Directive, now};
 use crate::{
@@ -63,7 +63,8 @@ impl Actor {
             (Some(rule), Health::Unchecked) => Arc::clone(rule),
             // These say nothing about a health check, and the container is about to stop.
             (Some(_), Health::StaleSocket { .. } | Health::MissingFiles) => return,
-            (Some(_), Health::Starting | Health::Healthy | Health::Unhealthy) | (None, _) => {
+            (Some(_), Health::Starting | Health::Healthy | Health::Unhealthy) => Arc::default(),
+            (None, _) => {
                 *watch = None;
                 return self.report_listening(None).await;
             }

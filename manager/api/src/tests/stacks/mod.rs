@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod canary;
+mod defaults;
 mod deployments;
 mod host_access;
 mod neighbours;
@@ -18,6 +19,7 @@ mod rules;
 mod schedules;
 mod service_history;
 mod sidecars;
+mod taken_ports;
 mod updates;
 mod versions;
 

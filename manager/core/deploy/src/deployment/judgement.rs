@@ -120,6 +120,9 @@ impl Judge<'_> {
             ServicePhase::Canary
         } else if !observed.is_ready() || !is_stable || awaits_updater || awaits_primary {
             ServicePhase::Updating
+        } else if let Some(trouble) = observed.find_taken_port(self.state) {
+            step.message = trouble.reason.text;
+            ServicePhase::Failed
         } else if step.owns_update {
             ServicePhase::Done
         } else {

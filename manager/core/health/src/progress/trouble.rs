@@ -1,7 +1,7 @@
 //! Says what keeps a service from being ready, and whether that is a failure yet.
 
 use super::{Observation, may_execute};
-use crate::Reason;
+use crate::{Reason, taken_ports::find_taken_port};
 use std::time::Duration;
 use swarm_specs::predicates::is_unschedulable;
 use swarm_state::{State, Task};
@@ -125,6 +125,18 @@ impl Observation<'_> {
         } else {
             self.crashed_at.map(Failure::Crashing)
         }
+    }
+
+    /// Ask it only when the tasks are ready, because an old task may be the other program.
+    #[must_use]
+    pub fn find_taken_port(&self, state: &State) -> Option<Trouble> {
+        if self.running.is_empty() {
+            return None;
+        }
+
+        // A deployment stores the text for all its readers.
+        let text = find_taken_port(state, self.service)?.describe_in(state, false);
+        Some(Trouble::without_task(ProgressCause::PortTaken, &text, ""))
     }
 
     /// Whether a new version of a secret or config changes tasks that have run for long.

@@ -269,7 +269,10 @@ impl ServiceJudge<'_> {
             return if is_late { Verdict::Failed(trouble) } else { Verdict::Pending(trouble) };
         }
 
-        Verdict::Done
+        match observed.find_taken_port(self.state()) {
+            Some(trouble) if self.judges_update() => Verdict::Failed(trouble),
+            _ => Verdict::Done,
+        }
     }
 
     /// Returns the time by which each task has passed its health check or has run for the monitor

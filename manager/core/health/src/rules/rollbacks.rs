@@ -1,10 +1,10 @@
 //! Offers the rollback that repairs a problem, as its action and in its advice.
 
-use crate::{Observations, Problem, Repair, RepairAction};
+use crate::{Observations, Problem, Repair, RepairAction, last_step::find_failed_stack};
 use std::time::Duration;
-use swarm_planner::{cron::runs_on_update, rollbacks::has_just_rotated};
-use swarm_state::{DeploymentStep, Service, Stack, State};
-use swarm_types::{UpdateState, access::stack_of, deploy::Outcome};
+use swarm_planner::rollbacks::has_just_rotated;
+use swarm_state::Service;
+use swarm_types::UpdateState;
 
 /// A fault may come from an update that completed this recently.
 const RECENT_UPDATE: Duration = Duration::from_secs(3600);
@@ -58,32 +58,6 @@ pub(super) fn offer_rollback(problem: Problem, offer: Option<RollbackOffer>) -> 
 
     let advice = format!("{} {advice}", problem.advice).trim_start().to_owned();
     Problem { repair: Some(repair), advice, ..problem }
-}
-
-/// Returns the stack of the service, and the service's step in the last deployment.
-pub(super) fn find_last_step<'a>(
-    state: &'a State,
-    service: &Service,
-) -> Option<(&'a Stack, &'a DeploymentStep)> {
-    let stack: &Stack = state.stacks().named(stack_of(&service.current.spec.labels)?)?;
-    let mut steps = stack.deployment.steps.iter();
-    let step =
-        steps.find(|step| step.baseline.is_some_and(|baseline| baseline.id == service.id))?;
-    Some((stack, step))
-}
-
-/// Returns the stack if its last deployment has failed, and was the last client of the service.
-fn find_failed_stack<'a>(state: &'a State, service: &Service) -> Option<&'a Stack> {
-    let (stack, step) = find_last_step(state, service)?;
-    // The rollback of a stack leaves such a job as it is.
-    if stack.deployment.outcome != Outcome::Failed || runs_on_update(service) {
-        return None;
-    }
-
-    let is_deployed = step.owns_update || service.is_paused();
-    let has_later_client = service.revision.index > step.baseline?.revision_index
-        && !service.revision.created_by.is_empty();
-    if is_deployed && !has_later_client { Some(stack) } else { None }
 }
 
 fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {

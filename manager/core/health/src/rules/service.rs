@@ -1,9 +1,11 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
-use super::rollbacks::{RollbackOffer, find_last_step, offer_rollback};
+use super::rollbacks::{RollbackOffer, offer_rollback};
 use crate::{
-    Health, Observations, Problem, Reason, Repair, RepairAction, ServiceTally, has_container,
-    health_output, node_name,
+    Health, Observations, Problem, ProgressQuery, Reason, Repair, RepairAction, Selection,
+    ServiceTally, has_container, health_output, judge_service,
+    last_step::find_last_step,
+    node_name,
     reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
     slots::{Fault, FaultKind},
 };
@@ -111,17 +113,14 @@ fn describe_fault(
         Some(failure) if *kind != FaultKind::Unhealthy => failure.at,
         _ => began_at,
     };
+    let is_only_slow = *kind == FaultKind::Slow && !has_failed(inputs, service);
     let problem = Problem {
-        severity: if lacks_tasks && *kind != FaultKind::Slow {
-            Severity::Error
-        } else {
-            Severity::Warning
-        },
+        severity: if lacks_tasks && !is_only_slow { Severity::Error } else { Severity::Warning },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
         awaited_node: find_awaited_node(&inputs.view.state, service, task),
         extent: measure_outage(tally, *kind),
-        is_slow_start: *kind == FaultKind::Slow,
+        is_slow_start: is_only_slow,
         repair,
         ..Problem::of_service(
             service,
@@ -137,6 +136,13 @@ fn describe_fault(
         return problem;
     }
     offer_rollback(problem, RollbackOffer::of_service(inputs, service))
+}
+
+/// Whether a command that waits for the service has given up.
+fn has_failed(inputs: &Observations<'_>, service: &Service) -> bool {
+    let since = Timestamp::default();
+    let query = ProgressQuery { selection: Selection::CurrentSpec, since, now: inputs.now };
+    judge_service(inputs.view, service, query).phase == ServicePhase::Failed
 }
 
 /// Returns the node of the task's data, if the task waits because that node is not available.

@@ -27,7 +27,7 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             key: *key,
             urgency: Urgency::Optional,
             parallelism: UpdateSettings::of(&service).parallelism,
-            start_first: !stops_first_in_rebalance(&service),
+            start_first: !stops_first_in_rebalance(pass.planning.state, &service),
             on_failure: OnFailure::KeepOld(Some(task.rebalance_move()?)),
         })
     };

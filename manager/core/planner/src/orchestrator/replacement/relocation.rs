@@ -115,7 +115,7 @@ fn next_step(pass: &ServicePass<'_, '_>, old: &Task, new: &Task) -> RelocationSt
     // its new task run.
     let has_stopped_first = old.rebalance_move().is_some()
         && !is_desired(old)
-        && stops_first_in_rebalance(&pass.service());
+        && stops_first_in_rebalance(pass.planning.state, &pass.service());
     if !has_stopped_first && (!is_live(old) || !has_usable_node(pass, old)) {
         return HandOver;
     }

@@ -87,7 +87,7 @@ impl UpdateSettings {
             return settings;
         }
 
-        match Reach::of(service) {
+        match Reach::of(state, service) {
             Reach::Server => Self { parallelism: usize::MAX, start_first: true, ..settings },
             // The other replicas answer the calls by name meanwhile.
             Reach::NetworkOnly => settings,
@@ -132,8 +132,8 @@ pub(crate) fn is_stop_first_singleton(service: &Service) -> bool {
 
 /// Whether a rebalance stops the old task before its successor starts. For a task with an identity
 /// that serves no clients, that needs no update policy.
-pub(crate) fn stops_first_in_rebalance(service: &Service) -> bool {
-    let is_lone_worker = has_identity(service) && Reach::of(service) != Reach::Server;
+pub(crate) fn stops_first_in_rebalance(state: &State, service: &Service) -> bool {
+    let is_lone_worker = has_identity(service) && Reach::of(state, service) != Reach::Server;
     is_stop_first_singleton(service) || is_lone_worker && !starts_first(service)
 }
 
