@@ -1,6 +1,6 @@
 //! The invariants of each committed state and of each transition between states.
 
-use crate::{intruder, topology::node_id};
+use crate::{host::engine::LISTENING_PORT, intruder, topology::node_id};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -13,6 +13,7 @@ pub(crate) fn check(before: &State, now: &State) -> Result<(), String> {
     forward_only(before, now)?;
     addresses(now)?;
     mesh_ports(now)?;
+    readiness(now)?;
     crate::canary::check_tasks(now)?;
     forged_reports(now)?;
     deferred_stops(now)?;
@@ -124,6 +125,21 @@ fn mesh_ports(state: &State) -> Result<(), String> {
             if !taken.insert((port.protocol, port.published_port)) {
                 return Err(format!("two services have port {} of the mesh", port.published_port));
             }
+        }
+    }
+    Ok(())
+}
+
+/// A task with a published port and no health check is in service only after it has listened.
+fn readiness(state: &State) -> Result<(), String> {
+    for task in state.tasks().filter(|task| task.is_in_service()) {
+        let rule = swarm_specs::port_rule(state, task, &BTreeSet::new()).unwrap_or_default();
+        let is_checked = task.status.container_status.as_ref().is_some_and(|status| status.healthy);
+        let listening = task.status.listening.as_ref();
+        let listens = listening.is_some_and(|ports| ports.open.contains(&LISTENING_PORT));
+
+        if !rule.published.is_empty() && !is_checked && !listens {
+            return Err(format!("task {} is in service, and does not listen", task.id));
         }
     }
     Ok(())

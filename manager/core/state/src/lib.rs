@@ -31,8 +31,8 @@
 //!
 //! - A restarting task does not run, although its stored state stays (`Task::is_running`). A crash
 //!   that is healed in place counts like a failed task (`swarm_specs::predicates::last_end`).
-//! - An unhealthy task that is kept has a container, but is not available. So backups cover it, and
-//!   updates wait for it (`objects/task_health.rs`).
+//! - A task that does not listen yet, or an unhealthy one that is kept, has a container, but is not
+//!   available. So backups cover it, and updates wait for it (`objects/task_health.rs`).
 //! - A task of a restored state counts once its node has reported it, but keeps its connections.
 //!   Readers that show, count or await tasks ask `Task::observed_state`.
 //! - The task of a node that is down is *absent* until a successor has another node. It counts as

@@ -34,6 +34,8 @@ pub(super) struct Release {
     listening_port: u16,
     secret: Option<String>,
     constraint: Option<&'static str>,
+    /// The flags shorten the time in which a task must become ready.
+    is_impatient: bool,
 }
 
 impl Fault {
@@ -48,7 +50,8 @@ impl Fault {
 
     /// `secret` is the name of the secret that is missing.
     pub(super) fn release(self, secret: &str) -> Release {
-        let working = Release::WORKING;
+        let working =
+            Release { is_impatient: self.detection() == Detection::Timeout, ..Release::WORKING };
         match self {
             Self::WrongPort => Release { listening_port: 80, ..working },
             Self::Crash => Release { entrypoint: "exit-after", ..working },
@@ -85,6 +88,7 @@ impl Release {
         listening_port: TARGET_PORT,
         secret: None,
         constraint: None,
+        is_impatient: false,
     };
 
     pub(super) fn create_command(&self, service: &str, port: u16) -> String {
@@ -107,6 +111,9 @@ impl Release {
         ];
         flags.extend(self.secret.iter().map(|name| format!("--secret{suffix} {name}")));
         flags.extend(self.constraint.map(|rule| format!("--constraint{suffix} {rule}")));
+        if self.is_impatient {
+            flags.push(format!("--label{suffix} swarm.ready.timeout=30s --stop-grace-period 1s"));
+        }
         flags.join(" ")
     }
 

@@ -1,7 +1,7 @@
 //! The ways to deploy a broken release, each with what it must leave behind.
 //!
-//! Only `stack deploy` has a flag for its timeout. The others wait ten minutes for a port or a
-//! node, so their cases compare the reports during that wait, and then remove the service.
+//! A flag or a label shortens the wait for a port or a node. The cases of `stack rollback` and the web
+//! UI keep the ten minutes, compare the reports during that wait, and then remove the service.
 
 use std::thread;
 
@@ -70,12 +70,11 @@ impl Case<'_> {
                 expect_exit(&self.stack.swarm(&line)?, 1, &[self.name])?;
                 self.site.expect_absent()
             }
-            Detection::FailedTasks => {
-                expect_exit(&self.stack.swarm(&line)?, 1, &[])?;
-                self.site.expect(Expectation::Down(None))?;
+            Detection::FailedTasks | Detection::Timeout => {
+                self.expect_failure(&self.stack.swarm(&line)?)?;
+                self.site.expect(Expectation::Down(self.fault.explanation()))?;
                 self.remove_service()
             }
-            Detection::Timeout => self.expect_waiting_command(&line),
         }
     }
 
@@ -86,10 +85,11 @@ impl Case<'_> {
 
         let text = match self.fault.detection() {
             Detection::Refusal => self.name,
-            Detection::FailedTasks => "was not updated",
-            Detection::Timeout => return self.expect_waiting_command(&line),
+            Detection::FailedTasks | Detection::Timeout => "was not updated",
         };
-        expect_exit(&self.stack.swarm(&line)?, 1, &[text])?;
+        let output = self.stack.swarm(&line)?;
+        expect_exit(&output, 1, &[text])?;
+        self.expect_failure(&output)?;
         self.site.expect(Expectation::Up)?;
         self.remove_service()
     }
@@ -211,7 +211,8 @@ impl Case<'_> {
     }
 
     fn remove_service(&self) -> Result<()> {
-        swarm_stdout(self.site.cluster, &format!("service rm {}", self.site.service)).map(drop)
+        swarm_stdout(self.site.cluster, &format!("service rm --detach {}", self.site.service))
+            .map(drop)
     }
 
     fn post(&self, action: &str, body: &Value) -> Result<Value> {

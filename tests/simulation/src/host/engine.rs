@@ -22,6 +22,9 @@ use tokio::sync::watch;
 /// The running task that holds each address, across all hosts.
 pub(crate) type Addresses = Arc<Mutex<BTreeMap<(NetworkId, IpAddr), TaskId>>>;
 
+/// Each program opens this port, to which all published ports lead.
+pub(crate) const LISTENING_PORT: u16 = 80;
+const LISTEN_MS_MAX: u64 = 800;
 /// The database notices a hook within the shorter time.
 const STOP_HOOK_MS: Range<u64> = 200..700;
 
@@ -228,6 +231,10 @@ impl Hooks for EngineMonitor {
     fn before_stop_hook(&mut self, task: TaskId) -> Option<Duration> {
         self.in_stop_hook.insert(task);
         Some(Duration::from_millis(rand::random_range(STOP_HOOK_MS)))
+    }
+
+    fn listener(&self, _task: TaskId) -> Option<(Duration, u16)> {
+        Some((Duration::from_millis(rand::random_range(0..LISTEN_MS_MAX)), LISTENING_PORT))
     }
 
     fn initial_health(&self, task: TaskId) -> Option<Health> {
