@@ -127,7 +127,7 @@ pub(super) fn deployment_waits_for_a_removal(cluster: &Cluster) -> Result<()> {
     })?;
     expect_lines(
         cluster,
-        "stack rm again",
+        "stack rm --detach again",
         &["Removing service again_db", "Removing network again_default"],
     )?;
     stack.deploy(&text, "--detach")?.ok()?;
