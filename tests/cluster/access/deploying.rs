@@ -45,11 +45,12 @@ pub(super) fn guide_passes(cluster: &Cluster) -> Result<()> {
     let stand_in = "site/web:1";
     tag_web_image(cluster, stand_in)?;
 
+    // The stand-in listens on the port of nginx.
     let yaml = GUIDE
         .split("```")
         .find_map(|block| block.strip_prefix("yaml\n"))
         .context("the guide has no stack file")?
-        .replace("nginx", stand_in);
+        .replace("nginx", &format!("{stand_in}\n    environment: [PORT=80]"));
     std::fs::write(cluster.testbed().dir().join("home/site.yml"), yaml)?;
 
     run_walkthrough(cluster, "docs/guides/deploy-from-ci.md")

@@ -19,6 +19,7 @@ pub(super) fn a_rename_takes_over_a_host_port(cluster: &Cluster) -> Result<()> {
     let stack = TestStack::new(cluster, "port")?;
     let mut service = constrain(idle_service(), "node.hostname==h2");
     service["volumes"] = json!([]);
+    service["command"] = json!(["httpd", "-f", "-p", "80"]);
     service["ports"] = json!([{"mode": "host", "published": 8055, "target": 80}]);
     deploy(&stack, &json!({"old": service}))?.ok()?;
     deploy(&stack, &json!({"new": service}))?.ok()?;

@@ -2,7 +2,7 @@
 
 use super::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1};
+use swarm_testkit::{BUSYBOX, Cluster, SLEEP, WEB_1, WEB_2};
 use swarm_tests::services::{
     TaskContainer, expect_lines, swarm_lines, update, wait_for_container, wait_for_replacement,
 };
@@ -42,7 +42,7 @@ secrets: {{key: {{file: ./key}}}}"
     deploy(WEB_1, "one")?;
     let app = wait_for_container(cluster, "rotate_app")?;
     let pinned = wait_for_container(cluster, "rotate_pinned")?;
-    deploy(SLEEP, "two")?;
+    deploy(WEB_2, "two")?;
     let app = expect_replacement("rotate_app", &app, "two")?;
     let tasks = swarm_lines(cluster, "service ps -q rotate_app")?;
     ensure!(tasks.len() == 2, "the service should have rolled once: {tasks:?}");

@@ -132,6 +132,7 @@ impl Project {
 
     fn add_host_user(&mut self, images: &Images, port: u64) {
         let service = self.new_service("port", &images.of_manager, "");
+        self.file["services"]["port"]["command"] = json!(["httpd", "-f", "-p", "80"]);
         self.file["services"]["port"]["ports"] = json!([format!("127.0.0.1:{port}:80")]);
         self.services.push(service);
     }
