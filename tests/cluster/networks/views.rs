@@ -3,7 +3,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use swarm_testkit::{BUSYBOX, Cluster, DockerRelease, Output, Request, SLEEP, run_with_timeout};
+use swarm_testkit::{
+    BUSYBOX, Cluster, DockerRelease, Output, Request, SLEEP, WEB_1, run_with_timeout,
+};
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT, expect_api_error, remove_service, text_at};
 
@@ -58,7 +60,7 @@ fn worker_describes_networks(cluster: &Cluster) -> Result<()> {
         cluster,
         MANAGER,
         &format!(
-            "service create -d --no-resolve-image --name app --mode global --network wide -p 8090:80 {SLEEP}"
+            "service create -d --no-resolve-image --name app --mode global --network wide -p 8090:8080 {WEB_1}"
         ),
     )?;
     cluster.wait_running("app", 2, LONG_TIMEOUT)?;
@@ -105,7 +107,7 @@ fn worker_describes_networks(cluster: &Cluster) -> Result<()> {
             &["network", "inspect", "--verbose", "--format", "{{.Services.app.Ports}}", "ingress"],
         )?
         .ok()?;
-    ensure!(ports == "[Target: 80, Publish: 8090]", "{ports}");
+    ensure!(ports == "[Target: 8080, Publish: 8090]", "{ports}");
     for (filter, expected) in [
         ("driver=overlay", "ingress\nwide"),
         ("scope=swarm", "ingress\nwide"),

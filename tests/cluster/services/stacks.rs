@@ -149,12 +149,12 @@ const UNTIDY_FILE: &str = r#"
 version: '3.8'
 services:
   app:
-    image: swarm-test/sleep:latest
+    image: swarm-test/web:1
     command: echo "a\nb"
     tmpfs: [/run]
     security_opt: ['no-new-privileges:true']
     network_mode: host
-    ports: ['9001:80/udp', '9001:80']
+    ports: ['9001:8080/udp', '9001:8080']
     secrets: [{source: key, target: z}, {source: key, target: a, uid: ''}]
     volumes:
       - {type: tmpfs, target: /t, tmpfs: {mode: 448}}

@@ -12,7 +12,8 @@ export default async function ({ logIn, checkAccessibility }) {
   await swarm("alert add night https://hooks.example.com/token --after 1h");
   await swarm("alert silence --for 1h");
   const objects = "--secret shop-key --config shop-settings --network shop-net --mount source=shop-data,target=/data";
-  await createService("shop_web", `${objects} --route shop.example.com:8080 swarm-test/sleep`);
+  const server = "swarm-test/busybox sh -c 'echo started; exec httpd -f -p 8080'";
+  await createService("shop_web", `${objects} --route shop.example.com:8080 ${server}`);
   const [task] = await runningTasks("shop_web", 1);
   const page = await logIn();
 

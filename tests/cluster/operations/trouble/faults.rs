@@ -82,7 +82,12 @@ fn of_placement() -> Vec<Fault> {
     };
     let reserve = |resources: Value| json!({"resources": {"reservations": resources}});
     let ports = json!([{"mode": "host", "published": 8056, "target": 80}]);
-    let on_port = |replicas: u8| json!({"ports": ports, "deploy": {"replicas": replicas}});
+    let on_port = |replicas: u8| {
+        merge(
+            shell("exec httpd -f -p 80"),
+            json!({"ports": ports, "deploy": {"replicas": replicas}}),
+        )
+    };
     let gpu =
         json!({"generic_resources": [{"discrete_resource_spec": {"kind": "gpu", "value": 1}}]});
     let global = json!({"deploy": {"mode": "global", "placement": {"constraints": ["node.labels.edge==yes"]}}});
