@@ -184,14 +184,15 @@ fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
     let leader_host = leader(cluster)?;
     let gone = (1..=3).find(|number| *number != leader_host).context("no other manager")?;
     let manager = cluster.agent(leader_host).manager().context("no manager")?;
-    demote(cluster, leader_host, gone)?;
+    // `node demote` and `node promote` would wait until the role change is complete.
+    let name = format!("h{gone}");
+    let update = cluster.swarm(leader_host, &["node", "update", "--role", "worker", &name])?;
+    expect_stdout(update, &name)?;
     manager.kill()?;
     let left: Vec<u8> = (1..=3).filter(|number| *number != gone).collect();
     wait_for_managers(cluster, &left)?;
     let leader_host = leader(cluster)?;
     let manager = cluster.agent(leader_host).manager().context("no manager")?;
-    // `node promote` would wait until the role change is complete.
-    let name = format!("h{gone}");
     let update = cluster.swarm(leader_host, &["node", "update", "--role", "manager", &name])?;
     expect_stdout(update, &name)?;
     manager.kill()?;

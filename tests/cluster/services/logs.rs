@@ -250,7 +250,7 @@ fn the_first_cause_of_a_crash_loop_outlives_its_stack(cluster: &Cluster) -> Resu
         );
         Ok(())
     })?;
-    swarm(cluster, "stack rm shop")?.ok()?;
+    swarm(cluster, "stack rm --detach shop")?.ok()?;
     ensure!(
         swarm(cluster, "stack logs shop")?.ok()?.contains("| repeated"),
         "the logs are missing while their containers are removed"
