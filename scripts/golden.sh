@@ -93,7 +93,7 @@ echo password | swarm secret create --label owner=web password -
 echo 'name={{.Service.Name}}' | swarm config create --label owner=web --template-driver golang settings -
 echo obsolete | swarm config create obsolete -
 create --name web --replicas 2 --label tier=front --container-label app=web --env COLOR=red --hostname 'web-{{.Task.Slot}}' \
-	--network name=front,alias=www --publish 8080:80 --publish mode=host,target=53,protocol=udp \
+	--network name=front,alias=www --publish 8080:80 --publish mode=host,target=53,protocol=udp --label swarm.ready.ignore-ports=all \
 	--secret source=password,target=db,uid=1,gid=2,mode=0440 --config source=settings,target=/settings \
 	--mount type=volume,source=data,target=/data,volume-label=kind=data --mount type=tmpfs,target=/cache,tmpfs-size=1m \
 	--constraint node.labels.zone==east --placement-pref spread=node.labels.zone --replicas-max-per-node 4 \
@@ -137,7 +137,7 @@ services:
     configs: [page]
     stop_grace_period: 1s
     deploy:
-      labels: {swarm.route: "shop.localhost:80", swarm.reload: CONT, swarm.api: viewer}
+      labels: {swarm.route: "shop.localhost:80", swarm.ready.ignore-ports: "80", swarm.reload: CONT, swarm.api: viewer}
       placement: {constraints: [node.role == worker]}
       update_config: {monitor: 1s}
 secrets:
