@@ -1,7 +1,7 @@
 use crate::world::World;
 use swarm_types::{
     Availability, NodeState, TaskCause, TaskState, TaskStatus,
-    deploy::{RollbackScope::*, ServicePhase},
+    deploy::{ProgressCause, RollbackScope::*, ServicePhase},
 };
 
 #[test]
@@ -192,7 +192,8 @@ fn a_waiting_command_gets_the_rule_of_the_verdict_for_an_exit_with_0() {
         let verdict = world.deploy(file);
 
         assert_eq!(verdict == "succeeded", may_exit, "{file}");
-        assert_eq!(world.obstacles("db").may_exit, Some(may_exit), "{file}");
+        let expected = if may_exit { ServicePhase::Done } else { ServicePhase::Failed };
+        assert_eq!(world.progress("db", world.now()).phase, expected, "{file}");
     }
 }
 
@@ -395,8 +396,8 @@ fn a_failing_check_gates_the_dependents_and_the_verdict_and_stops_nothing() {
     assert_eq!(recovered.finish(), "succeeded");
 
     assert_eq!(world.finish(), "failed service db: the container runs, but fails its health check");
-    assert_eq!(world.obstacles("db").unhealthy_tasks.len(), 1);
-    assert!(world.obstacles("log").dependencies.is_empty());
+    assert_eq!(world.progress("db", world.now()).cause, Some(ProgressCause::Unhealthy));
+    assert_eq!(world.progress("log", world.now()).phase, ServicePhase::Done);
 }
 
 #[test]

@@ -465,24 +465,6 @@ impl World {
     fn next_state(&self, task: &Task) -> TaskState {
         let image = image_of(&self.state.spec(task.spec).expect("a template").template);
         let is_job = task.job_iteration.is_some();
-        /// Returns the problems of the tasks and of the deployment.
-        pub(crate) fn problems(&self, view: &View) -> Vec<swarm_health::Problem> {
-            let now = self.time.now;
-            let mut problems = swarm_health::find_problems(&swarm_health::Observations {
-                view,
-                now,
-                tally: &swarm_health::Tally::new(view, now),
-                routes: &routes::RouteList::default(),
-                findings: &[],
-                autoscale_obstacles: &Default::default(),
-                slow_backups: &[],
-                login_failures: &[],
-                rollbacks: &DefaultRollbacks,
-            });
-            problems.retain(|problem| ["tasks", "deployment"].contains(&&*problem.check));
-            problems
-        }
-
         let lingers = image == "stuck"
             || image == "slow" && self.time.now.since(task.updated_at).as_secs() < 60;
         match (task.desired_state, task.status.state) {
@@ -501,6 +483,24 @@ impl World {
 
     pub(crate) fn view(&self) -> View {
         View { state: self.state.clone(), principal: Principal::local() }
+    }
+
+    /// Returns the problems of the tasks and of the deployment.
+    pub(crate) fn problems(&self, view: &View) -> Vec<swarm_health::Problem> {
+        let now = self.time.now;
+        let mut problems = swarm_health::find_problems(&swarm_health::Observations {
+            view,
+            now,
+            tally: &swarm_health::Tally::new(view, now),
+            routes: &routes::RouteList::default(),
+            findings: &[],
+            autoscale_obstacles: &Default::default(),
+            slow_backups: &[],
+            login_failures: &[],
+            rollbacks: &DefaultRollbacks,
+        });
+        problems.retain(|problem| ["tasks", "deployment"].contains(&&*problem.check));
+        problems
     }
 
     pub(crate) fn now(&self) -> Timestamp {
