@@ -7,6 +7,7 @@ mod backup;
 mod cluster_backups;
 mod command_line;
 mod commands;
+mod drains;
 mod messages;
 mod removals;
 mod stacks;

@@ -1,6 +1,7 @@
 //! Tests long-running commands: waiting for convergence, and `dial-stdio`.
 
 use crate::support::cluster::id;
+use crate::support::scripted::{success, verdict};
 use crate::support::{CliOutput, FakeDaemon, Request};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// Returns a daemon whose service has one task. `state` maps the poll number to the task's state.
+/// The service is done while the task runs.
 fn converging(state: impl Fn(u32) -> &'static str + Send + Sync + 'static) -> FakeDaemon {
     let polls = AtomicU32::new(0);
     let head = |letter| {
@@ -31,6 +33,10 @@ fn converging(state: impl Fn(u32) -> &'static str + Send + Sync + 'static) -> Fa
                 "Status": {"Timestamp": "2024-01-01T00:00:00Z", "State": state(polls.load(Ordering::SeqCst))}, "DesiredState": "running"})
             )]),
             "GET /nodes" => json!([with(head('x'), json!({"Status": {"State": "ready"}}))]),
+            route if route.ends_with("/progress") => match state(polls.load(Ordering::SeqCst)) {
+                "running" => success("done"),
+                _ => verdict("updating", "starting", "its tasks are not ready"),
+            },
             route if route.starts_with("GET /services/") => {
                 polls.fetch_add(1, Ordering::SeqCst);
                 with(
@@ -91,20 +97,19 @@ fn sigint_stops_the_wait_but_not_the_update() {
              Use `swarm service ps {service}` to check progress.\n"
         )
     );
-    assert_eq!((run.err.as_str(), run.code), ("", 0));
+    assert_eq!((run.err.as_str(), run.code), ("", 130));
 }
 
 #[test]
 fn sigint_stops_the_wait_for_all_services() {
     // The tasks eventually run, so that the test does not hang if the CLI ignores the signal.
     let daemon = converging(|poll| if poll < 100 { "preparing" } else { "running" });
-    assert_eq!(
-        interrupted(&daemon, "service scale a=2 b=2"),
-        CliOutput::ok(
-            "a scaled to 2\nb scaled to 2\noverall progress: 0 out of 1 tasks\nOperation continuing in background.\n\
-             Use `swarm service ps a` to check progress.\n"
-        )
-    );
+
+    let run = interrupted(&daemon, "service scale a=2 b=2");
+
+    let out = "a scaled to 2\nb scaled to 2\noverall progress: 0 out of 1 tasks\n\
+        Operation continuing in background.\nUse `swarm service ps a` to check progress.\n";
+    assert_eq!(run, CliOutput { out: out.into(), err: String::new(), code: 130 });
 }
 
 #[test]

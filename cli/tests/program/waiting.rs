@@ -1,465 +1,329 @@
-//! Tests when the wait for a service or for a drain ends.
+//! Tests how the commands that wait for a service show the managers' verdict.
 
-use crate::support::FakeDaemon;
-use crate::support::cluster::{id, node};
+use crate::support::CliOutput;
+use crate::support::cluster::id;
+use crate::support::scripted::{
+    CRASH_REPORT, ScriptedCluster, blame, crashed_task, list_verdict_queries, service, success,
+    task, verdict,
+};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-const CHANGED_AT: &str = "2024-01-02T00:00:00Z";
-const SERVICE_VERSION: u32 = 10;
+const UPDATE: &str = "service update --env-add A=1 web";
+const CONVERGED: &str = "verify: Service web converged\n";
 
-/// `number` is the id and the version. The task is in slot 1.
-fn task(number: u32, state: &str, desired: &str) -> Value {
-    json!({"ID": format!("{number:0>25}"), "Version": {"Index": number}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": {},
-        "ServiceID": id('s'), "Slot": 1, "NodeID": id('x'), "DesiredState": desired, "Status": {"State": state}})
+fn starting() -> Value {
+    verdict("updating", "starting", "its tasks are not ready")
 }
 
-/// Serves one node, and the service `web` with a monitoring period of an hour. `tasks` maps the
-/// poll number to the tasks. The fiftieth poll fails, so that no test hangs. The first reads of the
-/// tasks meet an election and a slow manager.
-fn daemon(
-    node_state: &str,
-    availability: &str,
-    tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static,
-) -> FakeDaemon {
-    daemon_with(&[], node_state, availability, tasks)
+fn crash_loop() -> Value {
+    verdict("failed", "crashing", "a task failed 3 times")
 }
 
-/// `extra` holds further responses by the end of their path.
-fn daemon_with(
-    extra: &[(&'static str, Value)],
-    node_state: &str,
-    availability: &str,
-    tasks: impl Fn(u32) -> Vec<Value> + Send + Sync + 'static,
-) -> FakeDaemon {
-    let extra = extra.to_vec();
-    let polls = AtomicU32::new(0);
-    let has_leader = AtomicBool::new(false);
-    let has_manager = AtomicBool::new(false);
-    let mut node = node('x', "h1", Value::Null);
-    node["Status"]["State"] = node_state.into();
-    node["Spec"]["Availability"] = availability.into();
-    let service = json!({"ID": id('s'), "Version": {"Index": SERVICE_VERSION}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-        "Spec": {"Name": "web", "Mode": {"Replicated": {"Replicas": 1}}, "UpdateConfig": {"Monitor": 3_600_000_000_000_u64}}});
-    FakeDaemon::new(move |request| {
-        if let Some((_, response)) = extra.iter().find(|(end, _)| request.route.ends_with(end)) {
-            return Some((200, response.to_string()));
-        }
-        let response = match request.route.as_str() {
-            "GET /tasks" if !has_leader.swap(true, Ordering::SeqCst) => {
-                return Some((
-                    500,
-                    json!({"message": "The swarm does not have a leader."}).to_string(),
-                ));
-            }
-            "GET /tasks" if !has_manager.swap(true, Ordering::SeqCst) => {
-                return Some((503, json!({"message": "This node is not a swarm manager. Manager is being prepared."}).to_string()));
-            }
-            "GET /tasks" => Some(polls.fetch_add(1, Ordering::SeqCst))
-                .filter(|poll| *poll < 50)
-                .map(&tasks)?
-                .into(),
-            "GET /nodes" => json!([node]),
-            "GET /services" => json!([service]),
-            "GET /swarm/volume-uses" => json!([]),
-            route if route.contains(" /nodes/") => node.clone(),
-            _ => service.clone(),
-        };
-        Some((200, response.to_string()))
-    })
+fn with_repair(repair: &str, mut verdict: Value) -> Value {
+    verdict["Repair"] = repair.into();
+    verdict
+}
+
+fn service_in_update(state: &str, message: &str) -> Value {
+    let mut web = service();
+    web["UpdateStatus"] = json!({"State": state, "Message": message});
+    web
+}
+
+/// The task listens on 80, and needs 81.
+fn task_without_port() -> Value {
+    let mut waiting = task(11, "starting", "running");
+    waiting["Status"]["Listening"] = json!({"Open": [80], "Missing": {"Published": [81]}});
+    waiting
 }
 
 #[test]
-fn old_tasks_need_no_verification_and_old_failures_do_not_count() {
-    let daemon = daemon("ready", "active", |poll| {
-        let mut current = task(9, if poll == 0 { "starting" } else { "running" }, "running");
-        current["UpdatedAt"] = "2024-01-01T00:00:00Z".into();
-        (1..5).map(|number| task(number, "failed", "shutdown")).chain([current]).collect()
-    });
-    let run = daemon.run("service scale web=1");
-    assert!(
-        run.out.ends_with("1 out of 1 tasks\nverify: Service web converged\n") && run.code == 0,
-        "{run:?}"
-    );
+fn the_wait_shows_each_cause_that_the_bars_lack() {
+    let mut without_node = verdict("updating", "no node", "no node satisfies its constraints");
+    without_node["Desired"] = 0.into();
+    let cluster = ScriptedCluster::with_verdicts(&[
+        starting(),
+        verdict("updating", "no node", "no suitable node"),
+        without_node,
+        verdict("updating", "not listening", "the task listens on 80, not on 81"),
+        verdict("updating", "verifying", "Waiting 5 seconds"),
+        verdict("updating", "crashing", "the container exited with code 3"),
+        verdict("updating", "no primary", "no task passes the probe"),
+        verdict("updating", "sidecar", "logs: its tasks are not ready"),
+        verdict("updating", "dependency", "db does not run.\ncache does not run."),
+        verdict("updating", "held stop", "web.2 is needed"),
+        verdict("updating", "stopping", "Waiting for the old tasks to stop..."),
+        success("done"),
+    ]);
+
+    let run = cluster.serve().run(UPDATE);
+
+    let expected = "web\n\
+        overall progress: 0 out of 1 tasks\n\
+        overall progress: 1 out of 1 tasks\n\
+        verify: no node satisfies its constraints\n\
+        verify: the task listens on 80, not on 81\n\
+        verify: Waiting 5 seconds\n\
+        verify: Detected task failure\n\
+        verify: no task passes the probe\n\
+        verify: logs: its tasks are not ready\n\
+        verify: db does not run. cache does not run.\n\
+        members: web.2 is needed\n\
+        members: the wait is over\n\
+        verify: Waiting for the old tasks to stop...\n\
+        verify: Service web converged\n";
+    assert_eq!(run, CliOutput::ok(expected));
 }
 
 #[test]
-fn three_failures_end_the_wait_even_without_a_task_history() {
-    let rejected = daemon("ready", "active", |poll| vec![task(11 + poll, "rejected", "ready")]);
-    let deleted = daemon("ready", "active", |poll| vec![task(11 + poll, "ready", "ready")]);
-    for (daemon, report) in [(rejected, "web.1 on h1: rejected"), (deleted, "--task-history-limit")]
-    {
-        let run = daemon.run("service scale web=1");
-        assert!(
-            run.code == 1 && run.err.contains("a task failed 3 times") && run.err.contains(report),
-            "{run:?}"
-        );
-        assert_eq!(
-            run.out.contains("\nweb.1 on h1: rejected\n"),
-            report.starts_with("web"),
-            "the progress shows a known failure: {run:?}"
-        );
-    }
+fn the_verdict_decides_whatever_the_tasks_show() {
+    let mut exited = success("done");
+    exited["Message"] = "Tasks have exited with 0, as intended".into();
+    let mut cluster = ScriptedCluster::with_verdicts(&[exited]);
+    cluster.listings = vec![vec![task(11, "complete", "shutdown")]];
+
+    let run = cluster.serve().run(UPDATE);
+
+    assert!(run.out.ends_with("verify: Tasks have exited with 0, as intended\n"), "{run:?}");
+    assert_eq!((run.err.as_str(), run.code), ("", 0));
 }
 
 #[test]
-fn the_wait_for_a_drain_fails_if_the_node_cannot_become_empty() {
-    for (state, availability, flags, error) in [
-        ("down", "drain", "", "node h1 is down and cannot confirm that its tasks have stopped\n"),
+fn a_failure_has_its_repair_and_the_report_on_its_task() {
+    for (failed, failure, expected) in [
         (
-            "ready",
-            "active",
-            "--availability drain",
-            "the availability of node h1 changed to active\n",
+            crashed_task(),
+            with_repair("Read the log.", crash_loop()),
+            format!("a task failed 3 times. Read the log.\nweb.1 on h1: {CRASH_REPORT}"),
         ),
-        ("ready", "active", "", "--wait requires --availability drain\n"),
+        (
+            task(11, "orphaned", "shutdown"),
+            with_repair("Force an update.", verdict("failed", "not restarted", "a task ended")),
+            "a task ended. Force an update.\nweb.1 on h1: orphaned\n".to_owned(),
+        ),
+        (
+            task_without_port(),
+            with_repair("Correct the port.", verdict("failed", "not listening", "81 is closed")),
+            "81 is closed. Correct the port.\nweb.1 on h1: listens on 80, not on 81\n".to_owned(),
+        ),
     ] {
-        let run = daemon(state, availability, |_| vec![task(1, "running", "shutdown")])
-            .run(&format!("node update --wait {flags} h1"));
-        assert_eq!((run.err.as_str(), run.code), (error, 1));
+        let mut cluster = ScriptedCluster::with_verdicts(&[blame(&failed, failure)]);
+        cluster.listings = vec![vec![failed]];
+
+        let run = cluster.serve().run(UPDATE);
+
+        let error = format!("service web did not converge: {expected}");
+        assert_eq!((run.err, run.code), (error, 1));
     }
 }
 
 #[test]
-fn a_drain_succeeds_only_if_the_replacement_works() {
-    for (state, error, expected) in [
-        ("running", "", ""),
-        ("failed", "task: non-zero exit (1)", "web.1 does not run: task: non-zero exit (1)\n"),
-        ("pending", "no suitable node", "web.1 does not run: no suitable node\n"),
+fn each_command_ends_with_a_failure_that_has_no_task() {
+    for (cause, message, expected) in [
+        ("dependency", "web depends on db", "web depends on db\n"),
+        ("apart from data", "rows is on h1", "service web did not converge: rows is on h1\n"),
+        ("port taken", "nginx has port 80", "service web did not converge: nginx has port 80\n"),
     ] {
-        let daemon = daemon("ready", "drain", move |poll| {
-            let mut new = task(2, state, "running");
-            new["NodeID"] = id('y').into();
-            new["Status"] =
-                json!({"State": state, "Err": error, "ContainerStatus": {"Healthy": true}});
-            match poll {
-                0 => vec![task(1, "running", "running")],
-                1 => vec![task(1, "shutdown", "shutdown")],
-                _ => vec![new],
-            }
-        });
-        let run = daemon.run("node update --wait h1");
-        assert!(run.err.ends_with(expected) && (run.code == 0) == expected.is_empty(), "{run:?}");
+        let daemon = ScriptedCluster::with_verdicts(&[verdict("failed", cause, message)]).serve();
+
+        for line in [UPDATE, "service scale web=1", "service rollback web"] {
+            let run = daemon.run(line);
+
+            assert!(run.code == 1 && run.err.ends_with(expected), "{line}: {run:?}");
+            assert!(!run.out.contains("converged"), "{line}: {run:?}");
+        }
     }
 }
 
 #[test]
-fn an_update_that_is_rolled_back_fails() {
-    let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-        "Spec": {"Name": "web"}, "UpdateStatus": {"State": "rollback_completed", "Message": "rollback completed"}});
-    let run = FakeDaemon::new(move |_| Some((200, service.to_string())))
-        .run("service update --env-add A=1 web");
-    assert_eq!(
-        (run.err.as_str(), run.code),
-        ("service web was not updated: rollback completed\n", 1)
+fn a_crash_loop_whose_task_is_deleted_names_the_history_limit() {
+    let cluster = ScriptedCluster::with_verdicts(&[blame(&crashed_task(), crash_loop())]);
+
+    let run = cluster.serve().run(UPDATE);
+
+    assert!(run.code == 1 && run.err.contains("a task failed 3 times\n"), "{run:?}");
+    assert!(run.err.contains("--task-history-limit"), "{run:?}");
+}
+
+#[test]
+fn the_report_on_a_sidecar_has_the_name_of_the_sidecar() {
+    let mut logs = service();
+    logs["ID"] = id('c').into();
+    logs["Spec"]["Name"] = "logs".into();
+    let mut crashed = crashed_task();
+    crashed["ServiceID"] = id('c').into();
+    let failure = verdict("failed", "sidecar", "logs: a task failed 3 times");
+    let mut cluster = ScriptedCluster::with_verdicts(&[blame(&crashed, failure)]);
+    cluster.listings = vec![vec![crashed]];
+    cluster.extra = vec![(id('c'), logs)];
+
+    let run = cluster.serve().run(UPDATE);
+
+    let error = format!(
+        "a sidecar does not work: logs: a task failed 3 times\nlogs.1 on h1: {CRASH_REPORT}"
     );
+    assert_eq!((run.err, run.code), (error, 1));
 }
 
 #[test]
-fn a_repeated_drain_fails_while_a_moved_slot_is_down() {
-    let mut failed = task(7, "failed", "shutdown");
-    failed["NodeID"] = id('y').into();
-    let daemon = daemon_with(
-        &[("/drain", json!({"MovedSlots": {"web": [1]}}))],
-        "ready",
-        "drain",
-        move |_| vec![failed.clone()],
-    );
-    let run = daemon.run("node drain h1");
-    assert!(run.code == 1 && run.err.contains("web.1 does not run"), "{run:?}");
-}
-
-#[test]
-fn a_drain_needs_a_flag_for_a_slot_that_waits_for_its_data() {
-    let uses =
-        json!([{"Volume": "/srv", "Service": "web", "Slot": 1, "Node": "h1", "Sticky": true}]);
-    let extra = [("/volume-uses", uses), ("/drain", json!({"ImmovableData": ["/srv"]}))];
-
-    for (flags, code) in [("", 1), ("--move-volumes", 1), ("--move-volumes --leave-data", 0)] {
-        let daemon =
-            daemon_with(&extra, "ready", "drain", |_| vec![task(1, "shutdown", "shutdown")]);
-
-        let run = daemon.run(&format!("node drain {flags} h1"));
-
-        let is_refused = run.err.contains("--leave-data") && run.err.contains("h1 is unchanged");
-        assert_eq!((run.code, is_refused), (code, code == 1), "{run:?}");
-        assert_eq!(run.out.contains("Node h1 is drained."), code == 0, "{run:?}");
-    }
-}
-
-#[test]
-fn a_drain_waits_for_the_report_that_a_new_volume_is_empty() {
-    let mut node = node('x', "h1", Value::Null);
-    node["Status"]["State"] = "ready".into();
-    node["Spec"]["Availability"] = "drain".into();
-    let unchecked = json!([{"Volume": "data", "Service": "web", "Slot": 1, "Node": "h1",
-        "Sticky": true, "Unchecked": true}]);
-    let polls = AtomicU32::new(0);
-    let daemon = FakeDaemon::new(move |request| {
-        let response = match request.route.as_str() {
-            "GET /swarm/volume-uses" if polls.fetch_add(1, Ordering::SeqCst) < 2 => {
-                unchecked.clone()
-            }
-            "GET /nodes" => json!([node]),
-            route if route.contains(" /nodes/") => node.clone(),
-            "GET /swarm/volume-uses" | "GET /tasks" | "GET /services" => json!([]),
-            _ => json!({}),
-        };
-        Some((200, response.to_string()))
-    });
-
-    let run = daemon.run("node drain h1");
-
-    assert!(run.code == 0 && run.out.contains("Node h1 is drained."), "{run:?}");
-}
-
-#[test]
-fn an_update_fails_if_its_constraint_excludes_the_data() {
-    let mut pending = task(11, "pending", "ready");
-    pending["Status"]["Err"] = "volume rows is on node h1".into();
-    let obstacles = json!({"TaskApartFromData": pending["ID"]});
-    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| {
-        vec![pending.clone()]
-    });
-
-    let run = daemon.run("service update --constraint-add node.hostname==h2 web");
-
-    let error = "service web did not converge: volume rows is on node h1\n";
-    assert_eq!((run.err.as_str(), run.code), (error, 1));
-}
-
-#[test]
-fn each_command_fails_beside_a_stopped_dependency() {
-    let obstacles =
-        json!({"Dependencies": [{"Message": "web depends on db", "IsStarting": false}]});
-    let mut running = task(9, "running", "running");
-    running["Status"]["ContainerStatus"] = json!({"Healthy": true});
-    let daemon = daemon_with(&[("/obstacles", obstacles)], "ready", "active", move |_| {
-        vec![running.clone()]
-    });
-    for line in ["service update --env-add A=1 web", "service scale web=1", "service rollback web"]
+fn an_open_verdict_reports_a_crash_but_no_missing_port() {
+    for (troubled, cause, reports) in
+        [(crashed_task(), "crashing", 1), (task_without_port(), "not listening", 0)]
     {
+        let open = blame(&troubled, verdict("updating", cause, "the reason"));
+        let mut cluster = ScriptedCluster::with_verdicts(&[open.clone(), open, success("done")]);
+        cluster.listings = vec![vec![troubled]];
+
+        let run = cluster.serve().run(UPDATE);
+
+        assert_eq!(run.out.matches("\nweb.1 on h1: ").count(), reports, "{run:?}");
+        assert!(run.code == 0 && run.out.ends_with(CONVERGED), "{run:?}");
+    }
+}
+
+#[test]
+fn a_crash_loop_does_not_end_the_wait_at_once_if_several_services_start() {
+    for (services, code) in [("web=1", 1), ("web=1 db=1", 0)] {
+        let cluster = ScriptedCluster::with_verdicts(&[crash_loop(), success("done")]);
+
+        let run = cluster.serve().run(&format!("service scale {services}"));
+
+        assert_eq!(run.code, code, "{run:?}");
+    }
+}
+
+#[test]
+fn a_pause_has_the_message_of_the_update() {
+    for (state, action) in [("paused", "update"), ("rollback_paused", "rollback")] {
+        let mut cluster = ScriptedCluster::with_verdicts(&[verdict("failed", "update paused", "")]);
+        cluster.services = vec![service(), service_in_update(state, "the new task has failed")];
+
+        let run = cluster.serve().run(UPDATE);
+
+        let error = format!("service {action} paused: the new task has failed\n");
+        assert_eq!((run.err, run.code), (error, 1));
+    }
+}
+
+#[test]
+fn a_rollback_fails_the_update_only_when_it_has_ended() {
+    let rolling_back = service_in_update("rollback_started", "the new task has failed");
+    for (last, rest) in [
+        (success("rolled back"), ""),
+        (
+            verdict("failed", "no node", "no suitable node"),
+            "service web did not converge: no suitable node\n",
+        ),
+    ] {
+        let mut cluster = ScriptedCluster::with_verdicts(&[starting(), starting(), last]);
+        cluster.services = vec![
+            service_in_update("updating", "update in progress"),
+            rolling_back.clone(),
+            rolling_back.clone(),
+            service_in_update("rollback_completed", "rollback completed"),
+        ];
+        let daemon = cluster.serve();
+
+        let run = daemon.run(UPDATE);
+
+        let error = format!("service web was not updated: the new task has failed\n{rest}");
+        assert_eq!((run.err, run.code), (error, 1));
+        assert_eq!(list_verdict_queries(&daemon).len(), 3);
+    }
+}
+
+#[test]
+fn a_rollback_that_the_operator_has_asked_for_succeeds() {
+    let mut cluster = ScriptedCluster::with_verdicts(&[success("rolled back")]);
+    cluster.services = vec![service_in_update("rollback_completed", "rollback completed")];
+
+    let run = cluster.serve().run("service rollback web");
+
+    assert!(run.code == 0 && run.out.ends_with(CONVERGED), "{run:?}");
+}
+
+#[test]
+fn each_later_request_repeats_the_time_of_the_managers() {
+    let since = "since=2024-01-02T03%3A04%3A05.123456789Z";
+    let verdicts = [starting(), starting(), success("done")].map(|mut verdict| {
+        verdict["Since"] = "2024-01-02T03:04:05.123456789Z".into();
+        verdict
+    });
+
+    for (line, first, later) in [
+        ("service scale web=1", "", since.to_owned()),
+        (UPDATE, "canary=true", format!("{since}&canary=true")),
+    ] {
+        let daemon = ScriptedCluster::with_verdicts(&verdicts).serve();
+
         let run = daemon.run(line);
-        assert_eq!((run.err.lines().last(), run.code), (Some("web depends on db"), 1), "{line}");
-    }
-}
-
-/// Serves `web` with a healthy task for each replica, and its sidecar `logs`. `status` maps the
-/// number of a read to the status of the sidecar's task.
-fn daemon_with_sidecar(replicas: u32, status: fn(u32) -> Value) -> FakeDaemon {
-    let service = |letter, name: &str, labels: Value| {
-        json!({
-            "ID": id(letter), "Version": {"Index": SERVICE_VERSION},
-            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-            "Spec": {"Name": name, "Labels": labels, "Mode": {"Replicated": {"Replicas": replicas}}},
-        })
-    };
-    let web = service('s', "web", json!({}));
-    let logs = service('c', "logs", json!({"swarm.sidecar-of": "web"}));
-    let reads = AtomicU32::new(0);
-
-    FakeDaemon::new(move |request| {
-        let mut running = task(11, "running", "running");
-        running["Status"]["ContainerStatus"] = json!({"Healthy": true});
-
-        let response = match request.route.as_str() {
-            "GET /tasks" if request.query.contains(&id('c')) => {
-                running["Status"] = status(reads.fetch_add(1, Ordering::SeqCst));
-                json!([running])
-            }
-            "GET /tasks" if replicas == 0 => json!([]),
-            "GET /tasks" => json!([running]),
-            "GET /nodes" => json!([node('x', "h1", Value::Null)]),
-            "GET /services" => json!([web, logs]),
-            _ => web.clone(),
-        };
-        Some((200, response.to_string()))
-    })
-}
-
-fn crash_after_start(read: u32) -> Value {
-    match read {
-        0 => json!({"State": "running", "ContainerStatus": {"Healthy": true}}),
-        _ => json!({"State": "failed", "Err": "task: non-zero exit (3)"}),
-    }
-}
-
-#[test]
-fn an_update_that_crashes_a_sidecar_fails() {
-    let daemon = daemon_with_sidecar(1, crash_after_start);
-
-    let run = daemon.run("service update --env-add A=1 web");
-
-    let error = "a sidecar does not work: logs.1 does not run: task: non-zero exit (3)\n";
-    assert_eq!((run.err.as_str(), run.code), (error, 1));
-}
-
-#[test]
-fn an_update_succeeds_with_a_healthy_sidecar_or_without_replicas() {
-    let healthy = daemon_with_sidecar(
-        1,
-        |_| json!({"State": "running", "ContainerStatus": {"Healthy": true}}),
-    );
-    let scaled_to_zero = daemon_with_sidecar(0, crash_after_start);
-
-    for daemon in [healthy, scaled_to_zero] {
-        let run = daemon.run("service update --env-add A=1 web");
 
         assert_eq!(run.code, 0, "{run:?}");
+        assert_eq!(list_verdict_queries(&daemon), [first, later.as_str(), later.as_str()]);
     }
 }
 
 #[test]
-fn a_scaling_waits_for_the_old_replica_that_an_update_keeps() {
-    let service = |state: &str| {
-        json!({
-            "ID": id('s'), "Version": {"Index": SERVICE_VERSION},
-            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-            "Spec": {
-                "Name": "web", "Mode": {"Replicated": {"Replicas": 1}},
-                "UpdateConfig": {"Monitor": 1},
-            },
-            "UpdateStatus": {"State": state, "Message": "the new task has failed"},
-        })
+fn the_wait_survives_an_election_and_no_other_error() {
+    let mut electing = ScriptedCluster::with_verdicts(&[success("done")]);
+    electing.outage = Some("/progress");
+
+    let survived = electing.serve().run(UPDATE);
+    let ended = ScriptedCluster::without_verdict(500).serve().run(UPDATE);
+
+    assert!(survived.code == 0 && survived.out.ends_with(CONVERGED), "{survived:?}");
+    assert_eq!((ended.err.as_str(), ended.code), ("Error response from daemon: no verdict\n", 1));
+}
+
+#[test]
+fn without_a_verdict_the_tasks_decide_and_old_failures_do_not_count() {
+    let with_old_failures = |state: &str| {
+        let failed = (1..5).map(|number| task(number, "failed", "shutdown"));
+        Vec::from_iter(failed.chain([task(9, state, "running")]))
     };
-    // The crash of the new task ends the surplus, and the next poll shows the pause.
-    let listings = AtomicU32::new(0);
-    let daemon = FakeDaemon::new(move |request| {
-        let new = task(11, "running", "running");
-        let mut old = task(9, "running", "running");
-        old["Slot"] = 2.into();
 
-        let response = match request.route.as_str() {
-            "GET /tasks" if request.query.contains("up-to-date") => json!([new]),
-            "GET /tasks" if listings.fetch_add(1, Ordering::SeqCst) == 0 => json!([new, old]),
-            "GET /tasks" => json!([old]),
-            "GET /nodes" => json!([node('x', "h1", Value::Null)]),
-            "GET /services" => json!([]),
-            _ if listings.load(Ordering::SeqCst) > 1 => service("paused"),
-            _ => service("updating"),
-        };
-        Some((200, response.to_string()))
-    });
+    for status in [403, 404] {
+        let mut cluster = ScriptedCluster::without_verdict(status);
+        cluster.listings = vec![with_old_failures("starting"), with_old_failures("running")];
 
-    let run = daemon.run("service scale web=1");
+        let run = cluster.serve().run("service scale web=1");
 
-    assert!(run.code == 1 && run.err.contains("paused"), "{run:?}");
-    assert!(!run.out.contains("converged"), "{run:?}");
-}
-
-#[test]
-fn a_dead_slot_ends_the_wait() {
-    let dead = task(9, "orphaned", "shutdown");
-    let obstacles =
-        json!({"DeadSlots": [{"Service": "web", "LastTask": dead["ID"], "IsCanary": false}]});
-    let extra = [("/obstacles", obstacles), ("009", dead.clone())];
-    let run = daemon_with(&extra, "ready", "active", move |_| vec![dead.clone()])
-        .run("service scale web=1");
-    assert!(
-        run.code == 1
-            && run.err.ends_with("--force web` starts it again.\nweb.1 on h1: orphaned\n"),
-        "{run:?}"
-    );
-}
-
-#[test]
-fn an_update_guesses_about_an_exit_with_0_only_if_the_manager_does_not_answer() {
-    for (condition, obstacles, code) in [
-        ("any", json!({"MayExit": true}), 0),
-        ("none", json!({"MayExit": false}), 1),
-        ("none", json!({}), 0),
-        ("any", json!({}), 1),
-    ] {
-        let service = json!({
-            "ID": id('s'), "Version": {"Index": 1},
-            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-            "Spec": {"Name": "web", "TaskTemplate": {"RestartPolicy": {"Condition": condition}}},
-            "UpdateStatus": {"State": "completed"},
-        });
-        let extra = [("/web", service), ("/obstacles", obstacles)];
-        let daemon =
-            daemon_with(&extra, "ready", "active", |_| vec![task(11, "complete", "shutdown")]);
-
-        let run = daemon.run("service update --label-add a=1 web");
-
-        assert_eq!(run.code, code, "{condition}: {run:?}");
+        let end = format!("to verify that tasks are stable...\n{CONVERGED}");
+        assert!(run.code == 0 && run.out.ends_with(&end), "{status}: {run:?}");
     }
 }
 
 #[test]
-fn a_running_update_reports_an_exit_with_0_only_if_it_is_a_fault() {
-    for may_exit in [true, false] {
-        let service = json!({
-            "ID": id('s'), "Version": {"Index": 1},
-            "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-            "Spec": {"Name": "web"},
-            "UpdateStatus": {"State": "updating"},
-        });
-        let extra = [("/web", service), ("/obstacles", json!({"MayExit": may_exit}))];
-        let daemon = daemon_with(&extra, "ready", "active", |poll| match poll {
-            0 | 1 => vec![task(11, "complete", "shutdown")],
-            // This update never ends, so a malformed task ends the wait.
-            _ => vec![json!("no task")],
-        });
+fn without_a_verdict_three_failures_end_the_wait() {
+    let mut cluster = ScriptedCluster::without_verdict(404);
+    cluster.listings = (11..20).map(|number| vec![task(number, "rejected", "ready")]).collect();
 
-        let run = daemon.run("service update --label-add a=1 web");
+    let run = cluster.serve().run(UPDATE);
 
-        let is_reported = format!("{run:?}").contains("needs --mode replicated-job");
-        assert_eq!(is_reported, !may_exit, "{run:?}");
-    }
-}
-
-#[test]
-fn an_exit_after_docker_stop_fails_an_update_although_the_service_may_exit() {
-    let service = json!({
-        "ID": id('s'), "Version": {"Index": 1},
-        "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-        "Spec": {"Name": "web", "TaskTemplate": {"RestartPolicy": {"Condition": "none"}}},
-        "UpdateStatus": {"State": "completed"},
-    });
-    let extra = [("/web", service), ("/obstacles", json!({"MayExit": true}))];
-    let daemon = daemon_with(&extra, "ready", "active", |_| {
-        let mut stopped = task(11, "complete", "shutdown");
-        stopped["Status"]["Cause"] = json!({"ClientStopped": true});
-        vec![stopped]
-    });
-
-    let run = daemon.run("service update --label-add a=1 web");
-
-    assert_eq!(run.code, 1, "{run:?}");
-}
-
-#[test]
-fn a_global_service_needs_no_task_on_a_node_that_it_has_left() {
-    let service = json!({"ID": id('s'), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT,
-        "Spec": {"Name": "web", "Mode": {"Global": {}}, "UpdateConfig": {"Monitor": 1}}});
-    let mut left = task(8, "shutdown", "shutdown");
-    left["NodeID"] = id('y').into();
-    let daemon = daemon_with(&[("/web", service)], "ready", "active", move |_| {
-        vec![left.clone(), task(9, "running", "running")]
-    });
-    assert_eq!(daemon.run("service update --label-add a=1 web").code, 0);
+    let error = "service web did not converge: tasks failed 3 times\nweb.1 on h1: rejected\n";
+    assert_eq!((run.err.as_str(), run.code), (error, 1));
 }
 
 #[test]
 fn the_same_secret_fails_after_its_rejection() {
-    let object = |letter, spec| json!({"ID": id(letter), "Version": {"Index": 1}, "CreatedAt": CHANGED_AT, "UpdatedAt": CHANGED_AT, "Spec": spec});
-    let service = object(
-        's',
-        json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Secrets": [{"SecretID": id('k')}]}}}),
-    );
-    let extra = [
-        ("/key", object('k', json!({"Name": "key"}))),
-        ("versions", json!([{"ID": id('k'), "Current": 2, "Services": {"web": [1]}}])),
-        ("/services", json!([service])),
-        ("/obstacles", json!({"RejectedPayloads": [id('k')]})),
+    let mut secret = service();
+    secret["ID"] = id('k').into();
+    secret["Spec"] = json!({"Name": "key"});
+    let mut web = service();
+    web["Spec"]["TaskTemplate"] = json!({"ContainerSpec": {"Secrets": [{"SecretID": id('k')}]}});
+    let mut rejected = success("rolled back");
+    rejected["RejectedPayloads"] = json!([id('k')]);
+    let versions = json!([{"ID": id('k'), "Current": 2, "Services": {"web": [1]}}]);
+    let mut cluster = ScriptedCluster::with_verdicts(&[rejected]);
+    cluster.services = vec![web];
+    cluster.extra = vec![
+        ("/key".to_owned(), secret.clone()),
+        (id('k'), secret),
+        ("versions".to_owned(), versions),
     ];
-    let run = daemon_with(&extra, "ready", "active", |_| Vec::new())
-        .run("secret update key /proc/version");
-    assert!(
-        run.code == 1
-            && run.err.starts_with("service web keeps an older version")
-            && !run.out.contains("converged"),
-        "{run:?}"
-    );
+
+    let run = cluster.serve().run("secret update key /proc/version");
+
+    assert!(run.code == 1 && run.err.starts_with("service web keeps an older version"), "{run:?}");
+    assert!(!run.out.contains("converged"), "{run:?}");
 }
