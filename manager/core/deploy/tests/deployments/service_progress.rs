@@ -1,8 +1,10 @@
 //! Tests the verdict for the commands that wait for one service.
 
 use crate::world::World;
+use std::collections::BTreeSet;
+use swarm_health::Selection;
 use swarm_types::{
-    Availability, NodeState, TaskState,
+    Availability, NodeId, NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{ProgressCause, RollbackScope, ServicePhase, ServiceProgress},
 };
 
@@ -228,4 +230,131 @@ fn a_constraint_without_data_is_no_failure_at_once() {
 
     assert_eq!(world.deployment().services[0].cause, Some(ProgressCause::NoNode));
     assert_eq!(describe(&world.progress("web", world.now())), "updating 0/1, no node");
+}
+
+#[test]
+fn the_failures_before_the_command_do_not_count() {
+    let mut world = World::new();
+    world.update("web=bad");
+    assert_eq!(describe(&world.await_verdict("web")), "failed 0/1, crashing");
+
+    world.is_cured = true;
+
+    assert_eq!(describe(&world.await_verdict("web")), "done 1/1");
+}
+
+#[test]
+fn a_crash_loop_fails_without_a_task_history() {
+    let mut world = World::new();
+    world.keep_no_history();
+    world.update("web=bad");
+
+    let progress = world.await_verdict("web");
+
+    assert_eq!(describe(&progress), "failed 0/1, crashing");
+}
+
+#[test]
+fn an_exit_with_0_fails_only_a_program_that_must_keep_running() {
+    for (file, expected) in [
+        ("web=brief", "failed 0/1, crashing"),
+        ("web=brief once port", "failed 0/1, not restarted"),
+        ("web=brief on-failure", "done 1/1"),
+        ("web=brief hourly", "done 1/1"),
+    ] {
+        let mut world = World::new();
+        world.update(file);
+
+        let progress = world.await_verdict("web");
+
+        assert_eq!(describe(&progress), expected, "{file}");
+    }
+}
+
+#[test]
+fn an_update_blames_no_task_for_the_end_of_its_period() {
+    let mut world = World::deployed("backup=brief hourly continues");
+    world.update("backup=brief2 hourly continues");
+
+    let progress = world.await_verdict("backup");
+
+    assert_eq!((describe(&progress).as_str(), progress.failed_task), ("done 1/1", None));
+}
+
+#[test]
+fn an_exit_after_docker_stop_fails_although_the_program_may_exit() {
+    let mut world = World::deployed("web=1 once");
+    let cause = TaskCause { client_stopped: true, ..TaskCause::default() }.into_field();
+
+    world.report_with("web", |status| TaskStatus {
+        state: TaskState::Complete,
+        cause: cause.clone(),
+        ..status
+    });
+    world.run_for(2);
+
+    let ServiceProgress { phase, cause, .. } = world.progress("web", world.now());
+    assert_eq!((phase, cause), (ServicePhase::Failed, Some(ProgressCause::NotRestarted)));
+}
+
+#[test]
+fn a_sidecar_that_works_or_has_no_primary_task_fails_nothing() {
+    for (file, expected) in
+        [("web=1; log=1 beside:web", "done 1/1"), ("web=1 x0; log=bad beside:web", "done 0/0")]
+    {
+        let mut world = World::new();
+        world.update(file);
+
+        let progress = world.await_verdict("web");
+
+        assert_eq!(describe(&progress), expected, "{file}");
+    }
+}
+
+#[test]
+fn a_scaling_during_a_broken_update_ends_with_the_pause() {
+    let mut world = World::deployed("web=1 x3");
+    world.update("web=bad pauses");
+
+    let ServiceProgress { phase, cause, .. } = world.await_verdict("web");
+
+    assert_eq!((phase, cause), (ServicePhase::Failed, Some(ProgressCause::UpdatePaused)));
+}
+
+#[test]
+fn a_global_service_needs_no_task_on_a_node_that_it_has_left() {
+    let mut world = World::deployed("web=1 global");
+
+    world.edit_nodes(|node| {
+        if node.id == NodeId::from_random([1; 16]) {
+            node.spec.availability = Availability::Drain;
+        }
+    });
+    world.run_until(|world| world.running("web").len() == 1);
+
+    assert_eq!(describe(&world.progress("web", world.now())), "done 1/1");
+}
+
+#[test]
+fn a_drained_slot_is_done_only_if_its_successor_works() {
+    let slots = BTreeSet::from([2]);
+    let moved = Selection::Slots(&slots);
+
+    for (works, expected) in [(true, "done 1/1"), (false, "failed 0/1, crashing")] {
+        let mut world = World::new();
+        world.is_cured = true;
+        assert_eq!(world.deploy("web=bad x3"), "succeeded");
+
+        world.edit_nodes(|node| node.spec.availability = Availability::Drain);
+        world.run_until(|world| world.running("web").is_empty());
+        let since = world.now();
+        let judge = |world: &World| world.progress_of("web", moved, since);
+        world.run_for(2);
+        assert_eq!(describe(&judge(&world)), "updating 0/1, no node");
+
+        world.is_cured = works;
+        world.edit_nodes(|node| node.spec.availability = Availability::Active);
+        world.run_until(|world| judge(world).phase != ServicePhase::Updating);
+        assert_eq!(describe(&judge(&world)), expected);
+    }
 }

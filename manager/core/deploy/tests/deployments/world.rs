@@ -354,6 +354,12 @@ impl World {
         );
     }
 
+    pub(crate) fn keep_no_history(&mut self) {
+        let mut cluster = Cluster::clone(self.state.cluster().expect("the cluster exists"));
+        cluster.api.spec.orchestration.task_history_retention_limit = Some(0);
+        self.apply(Actor::Operator, vec![Change::update(Object::Cluster(Arc::new(cluster)))]);
+    }
+
     pub(crate) fn deploy(&mut self, file: &str) -> String {
         self.start(file, RollbackScope::Service);
         self.finish()
@@ -509,7 +515,16 @@ impl World {
 
     /// Returns the verdict for a command that has changed the service at `since`.
     pub(crate) fn progress(&self, name: &str, since: Timestamp) -> ServiceProgress {
-        let query = ProgressQuery { selection: Selection::CurrentSpec, since, now: self.now() };
+        self.progress_of(name, Selection::CurrentSpec, since)
+    }
+
+    pub(crate) fn progress_of(
+        &self,
+        name: &str,
+        selection: Selection<'_>,
+        since: Timestamp,
+    ) -> ServiceProgress {
+        let query = ProgressQuery { selection, since, now: self.now() };
         let service = self.state.service_named(name).expect("the service exists");
         service_progress(&self.view(), service, query)
     }
