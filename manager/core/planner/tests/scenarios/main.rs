@@ -14,6 +14,7 @@ mod networks;
 mod nodes;
 mod placement;
 mod random;
+mod readiness;
 mod relocation;
 mod restart;
 mod restart_permits;

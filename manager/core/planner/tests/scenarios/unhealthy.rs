@@ -6,12 +6,12 @@ use swarm_planner::service_gap::{ServiceGap, find_gap};
 use swarm_specs::service_status::service_status;
 use swarm_types::{FailureAction, TaskState, TaskStatus, UpdateOrder};
 
-fn report(world: &mut World, slot: &str, change: fn(TaskStatus) -> TaskStatus) {
+pub(crate) fn report(world: &mut World, slot: &str, change: fn(TaskStatus) -> TaskStatus) {
     let task = world.newest(slot);
     world.report_change(&task, change);
 }
 
-fn service(replicas: u64, order: UpdateOrder, failure_action: FailureAction) -> World {
+pub(crate) fn service(replicas: u64, order: UpdateOrder, failure_action: FailureAction) -> World {
     let mut world = World::with_nodes(2).service_with("web", replicas, |spec| {
         let config = spec.update_config.get_or_insert_default();
         config.parallelism = 1;
@@ -24,6 +24,12 @@ fn service(replicas: u64, order: UpdateOrder, failure_action: FailureAction) -> 
 
 /// Runs an update until the new task of the slot has started.
 fn start_update(world: &mut World, slot: &str) {
+    start_successor(world, slot);
+    report(world, slot, check_pending);
+}
+
+/// Runs an update until the agent is told to start the new task of the slot.
+pub(crate) fn start_successor(world: &mut World, slot: &str) {
     world.image("web", "image:2");
     world.step();
     for _ in 0..2 {
@@ -32,10 +38,9 @@ fn start_update(world: &mut World, slot: &str) {
             world.step();
         }
     }
-    report(world, slot, check_pending);
 }
 
-fn is_updated(world: &World, slot: &str) -> bool {
+pub(crate) fn is_updated(world: &World, slot: &str) -> bool {
     world.newest(slot).spec == world.get("web").current.template
 }
 

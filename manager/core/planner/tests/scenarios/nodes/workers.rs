@@ -2,6 +2,8 @@
 
 use super::start_first;
 use crate::networks::{network, on};
+use crate::readiness::open_port;
+use crate::unhealthy::report;
 use crate::world::{World, host_port, routed};
 use std::collections::BTreeSet;
 use swarm_types::{ServiceSpec, TaskState};
@@ -64,4 +66,33 @@ fn a_port_a_route_or_start_first_keeps_the_slot_running() {
 
         assert_eq!(trace, DrainTrace { has_run_twice: true, fewest_running: 1 }, "case {index}");
     }
+}
+
+#[test]
+fn on_a_network_only_a_task_that_listens_keeps_its_slot_running() {
+    for (listens, expected) in [
+        (true, DrainTrace { has_run_twice: true, fewest_running: 1 }),
+        (false, DrainTrace { has_run_twice: false, fewest_running: 0 }),
+    ] {
+        let mut world = World::with_nodes(1);
+        let blue = network(&mut world, "10.0.1.0/24", "10.0.1.1");
+        let mut world = world.service_with("app", 1, on(blue)).settled();
+        if listens {
+            report(&mut world, "app.1", open_port);
+        }
+
+        let trace = trace_drain(world);
+
+        assert_eq!(trace, expected);
+    }
+}
+
+#[test]
+fn a_listener_without_a_network_never_runs_twice() {
+    let mut world = World::with_nodes(1).service("app", 1).settled();
+    report(&mut world, "app.1", open_port);
+
+    let trace = trace_drain(world);
+
+    assert_eq!(trace, DrainTrace { has_run_twice: false, fewest_running: 0 });
 }

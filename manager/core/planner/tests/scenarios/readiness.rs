@@ -1,0 +1,138 @@
+//! Tests what the planner makes of a task without a health check that does not listen yet.
+
+use crate::unhealthy::{is_updated, report, service, start_successor};
+use crate::world::{World, label};
+use std::collections::BTreeSet;
+use swarm_specs::{port_rule, service_status::service_status};
+use swarm_state::Task;
+use swarm_types::{
+    FailureAction, TaskState, TaskStatus, UpdateOrder, readiness::READY_TIMEOUT_LABEL,
+};
+
+type Action = fn(&mut World);
+
+fn miss_port(status: TaskStatus) -> TaskStatus {
+    swarm_fixtures::listening(81, 80, status)
+}
+
+pub(crate) fn open_port(status: TaskStatus) -> TaskStatus {
+    swarm_fixtures::listening(81, 81, status)
+}
+
+/// Returns whether the task of `web.1` that follows `action` must listen on some port.
+fn successor_needs_port(world: &mut World, action: Action) -> bool {
+    let old = world.newest("web.1").id;
+    world.advance(1);
+
+    action(world);
+    world.step();
+
+    let successor: &Task = &world.newest("web.1");
+    assert_ne!(successor.id, old, "{}", world.tasks("web"));
+    let rule = port_rule(&world.state, successor, &BTreeSet::new());
+    rule.expect("the task is no member and no job").needs_any
+}
+
+#[test]
+fn an_update_takes_no_further_replica_until_its_new_task_listens() {
+    let mut world = service(2, UpdateOrder::StopFirst, FailureAction::Pause);
+    start_successor(&mut world, "web.1");
+
+    report(&mut world, "web.1", miss_port);
+    world.settle_for(100);
+    assert!(is_updated(&world, "web.1") && !is_updated(&world, "web.2"));
+    assert!(world.newest("web.2").is_available());
+
+    report(&mut world, "web.1", open_port);
+    world.settle_for(10);
+    assert_eq!(world.update_status("web"), "completed: update completed");
+}
+
+#[test]
+fn an_old_task_that_starts_first_serves_until_its_successor_listens() {
+    let mut world = service(1, UpdateOrder::StartFirst, FailureAction::Pause);
+    let old = world.newest("web.1").id;
+    let serves = |world: &World| world.state.task(old).is_some_and(|task| task.is_in_service());
+    start_successor(&mut world, "web.1");
+
+    report(&mut world, "web.1", miss_port);
+    world.settle_for(100);
+    assert!(serves(&world));
+
+    report(&mut world, "web.1", open_port);
+    world.settle_for(10);
+    assert!(!serves(&world));
+}
+
+#[test]
+fn a_missing_port_pauses_an_update_at_the_timeout_of_the_label() {
+    // The stop grace period of 10 s comes on top.
+    for (timeout, seconds) in [(None, 610), (Some("1m"), 70), (Some("30m"), 1810)] {
+        let mut world = service(2, UpdateOrder::StopFirst, FailureAction::Pause);
+        if let Some(timeout) = timeout {
+            world.update("web", label(READY_TIMEOUT_LABEL, timeout));
+        }
+        start_successor(&mut world, "web.1");
+        report(&mut world, "web.1", miss_port);
+
+        world.settle_for(seconds - 1);
+        assert!(world.update_status("web").starts_with("updating"), "{timeout:?}");
+        world.settle_for(1);
+
+        let status = world.update_status("web");
+        assert!(status.starts_with("paused"), "{timeout:?}: {status}");
+        assert!(status.ends_with("listens on 80, not on 81"), "{status}");
+        assert!(world.newest("web.1").awaits_port(), "nothing stops the task");
+    }
+}
+
+#[test]
+fn a_successor_needs_a_port_only_if_its_predecessor_has_listened() {
+    let actions: [Action; 2] =
+        [|world| world.image("web", "image:2"), |world| world.report("web.1", TaskState::Failed)];
+
+    for (index, action) in actions.into_iter().enumerate() {
+        for has_listened in [true, false] {
+            let mut world = World::with_nodes(1).service("web", 1).settled();
+            if has_listened {
+                report(&mut world, "web.1", open_port);
+            }
+
+            let needs_port = successor_needs_port(&mut world, action);
+
+            assert_eq!(needs_port, has_listened, "case {index}");
+        }
+    }
+}
+
+#[test]
+fn a_rollback_to_a_program_that_has_never_listened_needs_no_port() {
+    let cases: [(Action, bool); 2] =
+        [(|world| world.rollback("web"), false), (|world| world.image("web", "image:3"), true)];
+
+    for (action, expected) in cases {
+        let mut world = service(1, UpdateOrder::StopFirst, FailureAction::Pause);
+        world.image("web", "image:2");
+        world.settle_for(10);
+        report(&mut world, "web.1", open_port);
+
+        let needs_port = successor_needs_port(&mut world, action);
+
+        assert_eq!(needs_port, expected);
+    }
+}
+
+#[test]
+fn a_task_that_does_not_listen_runs_for_dockers_clients_but_is_not_ready() {
+    let mut world = World::with_nodes(1).service("web", 2).settled();
+    let count_tasks = |world: &World| {
+        let status = service_status(&world.state, world.get("web"));
+        (status.running_tasks, status.ready_tasks())
+    };
+
+    report(&mut world, "web.1", miss_port);
+    assert_eq!(count_tasks(&world), (2, 1));
+
+    report(&mut world, "web.1", open_port);
+    assert_eq!(count_tasks(&world), (2, 2));
+}
