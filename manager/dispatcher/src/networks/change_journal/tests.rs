@@ -204,9 +204,11 @@ fn only_proxy_nodes_receive_the_routes_and_the_tasks_of_other_nodes() {
     }
 }
 
-#[test]
-fn unhealthy_tasks_get_connections_only_while_no_sibling_is_healthy() {
-    use swarm_fixtures::{check_failing, check_passing, check_pending, crashed};
+type StatusChange = fn(TaskStatus) -> TaskStatus;
+
+/// Starts two tasks of a service with a route. The result reports a change for one of them, and
+/// returns which of them get connections.
+fn start_routed_pair() -> impl FnMut(usize, StatusChange) -> [bool; 2] {
     use swarm_protocol::proxy::Readiness;
 
     let at = swarm_types::Timestamp::default();
@@ -229,7 +231,7 @@ fn unhealthy_tasks_get_connections_only_while_no_sibling_is_healthy() {
     let mut agent = FakeAgent::default();
     agent.receive(&mut world, 0);
 
-    let mut report = |index: usize, change: fn(TaskStatus) -> TaskStatus| {
+    move |index: usize, change: StatusChange| {
         let mut task = Task::clone(world.state.task(ids[index]).expect("a task"));
         task.status = change(task.status);
         world.put(Actor::Agent, vec![Object::Task(Arc::new(task))]);
@@ -240,7 +242,26 @@ fn unhealthy_tasks_get_connections_only_while_no_sibling_is_healthy() {
         let balanced = ids.map(|id| view.tables[&network(0)].endpoints[&id].in_service);
         assert_eq!(ids.map(|id| view.proxy.tasks[&id].readiness == Readiness::InService), balanced);
         balanced
-    };
+    }
+}
+
+#[test]
+fn a_task_that_does_not_listen_gets_connections_only_without_a_ready_sibling() {
+    let miss_port: StatusChange = |status| swarm_fixtures::listening(81, 80, status);
+    let open_port: StatusChange = |status| swarm_fixtures::listening(81, 81, status);
+    let mut report = start_routed_pair();
+
+    assert_eq!(report(0, miss_port), [true, false]);
+    assert_eq!(report(1, miss_port), [true, true]);
+    assert_eq!(report(1, open_port), [false, true]);
+    assert_eq!(report(0, open_port), [true, true]);
+}
+
+#[test]
+fn unhealthy_tasks_get_connections_only_while_no_sibling_is_healthy() {
+    use swarm_fixtures::{check_failing, check_passing, check_pending, crashed};
+
+    let mut report = start_routed_pair();
 
     assert_eq!(report(0, check_pending), [true, false]);
     assert_eq!(report(1, check_failing), [true, true]);

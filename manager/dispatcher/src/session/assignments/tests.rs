@@ -9,6 +9,8 @@ use swarm_types::{
     TaskSpec, TaskStatus, Timestamp, Version,
 };
 
+mod port_rules;
+
 fn node(n: u8) -> NodeId {
     NodeId::from_random([n; 16])
 }
