@@ -5,6 +5,7 @@ use swarm_health::{CleanExit, Health, Reason, Tally};
 use swarm_state::{Object, Service, Task};
 use swarm_types::{
     CauseKind, RestartCondition, TaskState, UpdateState, UpdateStatus, causes::Filter,
+    readiness::READY_TIMEOUT_LABEL,
 };
 
 const OUTAGE: &str = "Error tasks: shop_web runs 0 of 1 task";
@@ -46,6 +47,41 @@ fn a_failing_check_degrades_a_service_at_once_and_is_a_problem_after_a_minute() 
     assert_eq!(world.report(59), "");
     assert_eq!(world.report(60), "Error tasks: shop_web has an unhealthy task");
     world.assert_cause(60, "fails its health check");
+}
+
+#[test]
+fn a_missing_port_is_a_warning_after_ten_seconds_and_an_error_at_the_timeout() {
+    let warning = "Warning tasks: shop_web runs 0 of 1 task";
+
+    // The stop grace period of 10 s comes on top.
+    for (label, timeout) in [(None, 610), (Some("1m"), 70)] {
+        let mut world = World::new();
+        let web = world.add_service("shop_web", |spec| {
+            if let Some(value) = label {
+                spec.labels.insert(READY_TIMEOUT_LABEL.into(), value.into());
+            }
+        });
+
+        world.add_task(&web, TaskState::Starting, |task| {
+            task.record_status(swarm_fixtures::listening(81, 80, task.status.clone()), START);
+        });
+
+        assert_eq!(world.report(10), "");
+        assert_eq!(world.report(11), warning);
+        world.assert_cause(11, "listens on 80, not on 81");
+        assert_eq!(world.report(timeout - 1), warning);
+        assert_eq!(world.report(timeout), OUTAGE);
+    }
+}
+
+#[test]
+fn a_port_that_opens_after_the_timeout_ends_the_problem() {
+    let (world, _) = world_with_task(TaskState::Starting, |task| {
+        task.record_status(swarm_fixtures::listening(81, 80, task.status.clone()), START);
+        task.record_status(swarm_fixtures::listening(81, 81, task.status.clone()), at(700));
+    });
+
+    assert_eq!(world.report(700), "");
 }
 
 #[test]
