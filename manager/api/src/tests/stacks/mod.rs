@@ -10,6 +10,7 @@ mod placement;
 mod plan_properties;
 mod plans;
 mod policies;
+mod progress;
 mod prunes;
 mod quotas;
 mod registries;
