@@ -414,7 +414,8 @@ pub struct WatchedProcess {
     pub task: TaskId,
     pub container: ContainerId,
     pub pid: i64,
-    pub is_sidecar: bool,
+    /// The sockets of other containers in its namespace count too.
+    pub counts_neighbours: bool,
     /// The task is not ready until it listens. Any other is read rarely, and only for some minutes.
     pub is_awaited: bool,
 }

@@ -47,19 +47,20 @@ impl SocketWatch {
     async fn read_next(&mut self) -> io::Result<Option<ListeningSockets>> {
         let directory = PathBuf::from(format!("/proc/{}", self.process.pid));
 
-        let mut count = count_tcp_sockets(&directory)?;
+        let earlier = self.count;
         for _ in 0..PAUSES_PER_READ {
-            if self.count != Some(count) {
-                break;
-            }
             if !self.process.is_awaited && self.started_at.elapsed() > SURVEY_TIME {
                 return Ok(None);
             }
+            if earlier.is_some() {
+                sleep(self.pause()).await;
+            }
 
-            sleep(self.pause()).await;
-            count = count_tcp_sockets(&directory)?;
+            self.count = Some(count_tcp_sockets(&directory)?);
+            if self.count != earlier {
+                break;
+            }
         }
-        self.count = Some(count);
 
         let process = self.process.clone();
         run_blocking(move || read_listeners(&process, &directory)).await.map(Some)
@@ -82,8 +83,7 @@ fn read_listeners(process: &WatchedProcess, directory: &Path) -> io::Result<List
         fs::read_link(directory.join("ns/net"))? == fs::read_link("/proc/self/ns/net")?;
     confirm_process(process.container.as_str(), process.pid)?;
 
-    // The sockets of a sidecar count for its primary, but not the other way round.
-    if is_on_host || process.is_sidecar {
+    if is_on_host || !process.counts_neighbours {
         let own = list_socket_inodes(&list_processes(&process.container));
         listeners.retain(|listener| own.contains(&listener.inode));
     }

@@ -166,8 +166,12 @@ impl TaskRecord {
     }
 
     pub(crate) fn set_listening(&mut self, listening: Option<Listening>, now: Timestamp) {
-        self.advance_timestamp(now);
+        let lacked_port = self.status.lacks_port();
         self.status.listening = listening.map(Box::new);
+
+        // Clients show the time as the age of the state, which a survey does not change.
+        let has_changed = self.status.lacks_port() != lacked_port;
+        self.advance_timestamp(if has_changed { now } else { self.status.timestamp });
     }
 
     /// The leader orders the reports of the health by their times, also after the clock was set

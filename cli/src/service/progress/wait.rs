@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use swarm_types::{
     Service, Task, TaskId, UpdateState,
     deploy::{ProgressCause, ServicePhase, ServiceProgress},
+    schedule::is_scheduled,
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -169,8 +170,7 @@ impl<'a> ServiceWait<'a> {
         let service: Service = self.cli.api.get(&path).await?;
 
         // The update that removes a schedule starts no run either.
-        let mut specs = service.previous_spec.iter().chain([&service.spec]);
-        if specs.any(swarm_types::schedule::is_scheduled) {
+        if service.previous_spec.iter().chain([&service.spec]).any(is_scheduled) {
             let next = describe_next_run(&read_schedule(service.id.as_str(), self.cli).await?);
             messages.push(ProgressMessage::Text(format!("Next run: {next}")));
             return Ok(PollOutcome::Finished);

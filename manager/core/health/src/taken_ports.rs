@@ -48,6 +48,10 @@ impl TakenServicePort {
 /// former task of the service may be that program.
 #[must_use]
 pub fn find_taken_port(state: &State, service: &Service) -> Option<TakenServicePort> {
+    if is_handed_over(state, &service.current.spec) {
+        return None;
+    }
+
     for node in state.nodes().filter(|node| node.api.status.state != NodeState::Down) {
         for taken in &node.causes.taken_ports {
             let runs_here = state
@@ -84,10 +88,7 @@ fn find_taken_proxy_port(state: &State, spec: &ServiceSpec) -> Option<TakenServi
 /// Returns the fixed ports of the routing mesh that the spec adds to its service.
 #[must_use]
 pub fn list_new_ports(state: &State, spec: &ServiceSpec) -> Vec<(PortProtocol, u16)> {
-    // During an adoption, dockerd holds the ports on purpose.
-    let handover =
-        state.cluster().and_then(|cluster| PortHandover::of(&cluster.api.spec.labels, &spec.name));
-    if handover.is_some() {
+    if is_handed_over(state, spec) {
         return Vec::new();
     }
 
@@ -152,4 +153,10 @@ fn may_be_former_task(state: &State, spec: &ServiceSpec, node: NodeId, taken: &T
 
 fn is_same_port(port: &PortConfig, taken: &TakenPort) -> bool {
     port.protocol == taken.protocol && port.published_port == u32::from(taken.port)
+}
+
+/// During an adoption, dockerd holds the ports on purpose.
+fn is_handed_over(state: &State, spec: &ServiceSpec) -> bool {
+    let labels = state.cluster().map(|cluster| &cluster.api.spec.labels);
+    labels.is_some_and(|labels| PortHandover::of(labels, &spec.name).is_some())
 }

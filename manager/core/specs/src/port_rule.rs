@@ -18,9 +18,14 @@ pub fn port_rule(state: &State, task: &Task, routed: &BTreeSet<u16>) -> Option<P
 
     // A member may open its port only once it has a role, for which it needs its siblings.
     let labels = state.task_owner_labels(task)?;
-    let ignored = IgnoredPorts::from_labels(labels);
-    if ignored == IgnoredPorts::All || MemberSettings::from_labels(labels).has_members() {
+    if MemberSettings::from_labels(labels).has_members() {
         return None;
+    }
+
+    // The agent still reports whether the task listens, which tells a server from a worker.
+    let ignored = IgnoredPorts::from_labels(labels);
+    if ignored == IgnoredPorts::All {
+        return Some(PortRule::default());
     }
 
     let ports = Vec::from_iter(state.spec(task.spec)?.claimed_ports());
@@ -121,7 +126,7 @@ mod tests {
         for (label, expected) in [
             ((QUORUM_LABEL, "majority"), None),
             ((PRIMARY_LABEL, "http:8008/primary"), None),
-            ((IGNORE_PORTS_LABEL, "all"), None),
+            ((IGNORE_PORTS_LABEL, "all"), Some(PortRule::default())),
             ((IGNORE_PORTS_LABEL, "9000,9001"), Some(rule(&[81], &[80]))),
             ((IGNORE_PORTS_LABEL, "malformed"), Some(rule(&[81, 9001], &[80, 9000]))),
         ] {

@@ -214,7 +214,7 @@ fn changes_permits(event: &Event) -> bool {
 }
 
 /// Whether a task change must reach the task's node. A status change counts only if it assigns or
-/// ends the task, or reports an exit or a role.
+/// ends the task, or reports an exit, a role or a first port.
 fn affects_node(old: &Task, new: &Task) -> bool {
     let key = |t: &Task| {
         (
@@ -225,6 +225,7 @@ fn affects_node(old: &Task, new: &Task) -> bool {
             t.status.state >= TaskState::Assigned,
             t.status.state.is_terminal(),
             t.status.claimed_role,
+            t.has_listened(),
         )
     };
     let confirms_exit = confirmed_exit(new).is_some_and(|exit| confirmed_exit(old) != Some(exit));

@@ -475,7 +475,7 @@ fn assigned(
         is_job: task.job_iteration.is_some(),
         awaits_healthy_primary: swarm_deploy::awaits_healthy_primary(state, task),
         keeps_unhealthy: keeps_unhealthy(state, task),
-        port_rule: assigned_port_rule(state, task, sent, routed_ports),
+        port_rule: assigned_port_rule(state, task, routed_ports),
         recorded_check: recorded_check(state, task),
         restart: swarm_planner::orchestrator::restart_permit(state, task),
         probe: assigned_probe(state, task),
@@ -488,25 +488,26 @@ fn keeps_unhealthy(state: &State, task: &Task) -> bool {
     state.task_owner_labels(task).map(UnhealthyPolicy::from_labels) == Some(UnhealthyPolicy::Keep)
 }
 
-/// An outdated task keeps its rule. An update that adds a route together with its port would
-/// otherwise leave all requests to its first new task.
 fn assigned_port_rule(
     state: &State,
     task: &Task,
-    sent: Option<&SentTask>,
     routed_ports: &RoutedPorts,
 ) -> Option<Arc<PortRule>> {
     let no_ports = BTreeSet::new();
     let routed = routed_ports.get(&task.service_id?).unwrap_or(&no_ports);
-    let rule = swarm_specs::port_rule(state, task, routed)?;
+    let mut rule = swarm_specs::port_rule(state, task, routed)?;
 
-    match sent.and_then(|sent| sent.port_rule.as_ref()) {
-        Some(sent) if **sent == rule => Some(Arc::clone(sent)),
-        Some(sent) if sent.routed != rule.routed && !swarm_specs::has_current_spec(state, task) => {
-            Some(Arc::clone(sent))
-        }
-        _ => Some(Arc::new(rule)),
+    // An outdated task that is ready stays so. An update that adds a route together with its port
+    // would otherwise leave all requests to its first new task.
+    let open = task.status.listening.as_ref().map_or(&no_ports, |listening| &listening.open);
+    if task.is_running()
+        && !rule.routed.is_subset(open)
+        && !swarm_specs::has_current_spec(state, task)
+    {
+        rule.routed.retain(|port| open.contains(port));
     }
+
+    Some(Arc::new(rule))
 }
 
 fn recorded_check(state: &State, task: &Task) -> Option<RecordedCheck> {

@@ -3,14 +3,17 @@
 //! For example, `web.1` has a route to port 80, and opens it 2 s after its start. Its first report
 //! as `running` says that the port is missing, and a second one follows when it opens.
 //!
-//! The agent judges each new process, and a running one if its routes change. So a task that has
+//! The agent judges each new process, and a running one if its ports change. So a task that has
 //! run since before the agent started keeps its verdict. The agent reads such a task, and one with
 //! a health check, only to learn whether it listens at all. That tells a server from a worker.
 
 use super::{Actor, Directive, now};
 use crate::{
     executor::{Health, ListeningSockets, WatchedProcess},
-    worker::step::{TaskGoal, is_new_process},
+    worker::{
+        sidecars::GroupRole,
+        step::{TaskGoal, is_new_process},
+    },
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::sync::Arc;
@@ -72,7 +75,7 @@ impl Actor {
 
         let is_awaited = match watch.as_ref().filter(|watch| watch.pid == running.pid) {
             Some(watch) if watch.assigned == assigned => return,
-            Some(watch) if watch.assigned.routed == assigned.routed && !status.lacks_port() => {
+            Some(watch) if has_same_ports(&watch.assigned, &assigned) && !status.lacks_port() => {
                 return;
             }
             Some(_) => true,
@@ -80,11 +83,17 @@ impl Actor {
         };
         let applied = if is_awaited { Arc::clone(&assigned) } else { Arc::default() };
 
+        // A sidecar may serve the ports of its primary, but does not make a worker a server.
+        let counts_neighbours = match directive.role {
+            GroupRole::Alone => true,
+            GroupRole::Primary(_) => !has_same_ports(&assigned, &PortRule::default()),
+            GroupRole::Sidecar(_) => false,
+        };
         let process = WatchedProcess {
             task: self.id,
             container: container.clone(),
             pid: running.pid,
-            is_sidecar: self.record.primary.is_some(),
+            counts_neighbours,
             is_awaited: !applied.is_empty(),
         };
         let is_known = !is_awaited && status.listening.is_some();
@@ -120,6 +129,12 @@ impl Actor {
             watch.reads = None;
         }
 
+        // Each report is a write to the Raft log, and a program may keep opening other ports.
+        let reported = self.record.status.listening.as_deref();
+        if reported.is_some_and(|reported| has_same_fault(reported, &listening)) {
+            return;
+        }
+
         let has_facts = listening != Listening::default();
         self.report_listening(if has_facts { Some(listening) } else { None }).await;
     }
@@ -135,4 +150,15 @@ impl Actor {
             self.report_record().await;
         }
     }
+}
+
+fn has_same_ports(one: &PortRule, other: &PortRule) -> bool {
+    one.routed == other.routed && one.published == other.published
+}
+
+fn has_same_fault(earlier: &Listening, later: &Listening) -> bool {
+    !earlier.is_ready()
+        && !earlier.open.is_empty()
+        && earlier.missing == later.missing
+        && earlier.only_loopback == later.only_loopback
 }

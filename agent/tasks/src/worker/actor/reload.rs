@@ -24,7 +24,7 @@ impl Actor {
             Ok(files) => files,
             // The data has not arrived.
             Err(StepError::Temporary { .. } | StepError::Delayed(_)) => {
-                return self.wait_for_change(false).await;
+                return self.wait_for_change(false, &mut None).await;
             }
             Err(StepError::Final { error, .. }) => {
                 progress.reloaded = self.template_id();

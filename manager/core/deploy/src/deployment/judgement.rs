@@ -10,7 +10,7 @@ use swarm_health::{Failure, Observation, is_under_way};
 use swarm_planner::orchestrator::plan_job_cancellation;
 use swarm_specs::predicates::last_end;
 use swarm_state::{Change, DeploymentStep, Object, Rollout, Service, StackDeployment, State};
-use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase};
+use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase, readiness::read_ready_timeout};
 
 /// Many programs exit until their database accepts connections. A crash loop counts only this long
 /// after the last other service has started.
@@ -161,7 +161,7 @@ impl Judge<'_> {
         let now = self.time.now;
         let not_before = step.started_at.max(self.time.leader_since);
         let failed_at = match observed.find_failure(not_before, now) {
-            None => return false,
+            None => return self.find_own_deadline(step, observed).is_some_and(|at| now >= at),
             Some(Failure::ReloadFailed | Failure::NotRestarted) => return true,
             Some(Failure::Unhealthy) => now,
             Some(Failure::Crashing(crashed_at)) => crashed_at,
@@ -169,6 +169,20 @@ impl Judge<'_> {
 
         let mut others = self.deployment.steps.iter().filter(|other| other.name != step.name);
         !others.any(|other| self.may_end_crash_loop(other, failed_at))
+    }
+
+    /// A service with the label of a timeout does not follow that of the deployment.
+    fn find_own_deadline(
+        &self,
+        step: &DeploymentStep,
+        observed: &Observation<'_>,
+    ) -> Option<Timestamp> {
+        let service = observed.service;
+        if service.job.is_some() || read_ready_timeout(&service.current.spec.labels).is_none() {
+            return None;
+        }
+
+        observed.find_start_deadline(step.started_at.max(self.time.leader_since))
     }
 
     /// Whether the service of this step still starts, or was still warming up at the crash.
@@ -233,6 +247,9 @@ impl Judge<'_> {
             let Some(observed) = self.view.observations.get(&*step.name) else { continue };
             let service = observed.service;
             if service.canary.is_some() || observed.is_ready() && service.is_updating() {
+                return false;
+            }
+            if self.find_own_deadline(step, observed).is_some_and(|at| self.time.now < at) {
                 return false;
             }
 

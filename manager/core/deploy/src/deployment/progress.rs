@@ -176,7 +176,9 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 
     let troubled = canary_tasks(state, service)
         .map(|task| last_end(task).unwrap_or(Cow::Borrowed(task)))
-        .filter(|task| !task.status.err.is_empty() || task.is_failing_check());
+        .filter(|task| {
+            !task.status.err.is_empty() || task.is_failing_check() || task.awaits_port()
+        });
     let message = match troubled.max_by_key(|task| task.updated_at) {
         Some(task) if running < desired => Reason::of(state, &task, task.updated_at).text,
         _ => progress.message,

@@ -93,6 +93,18 @@ fn a_deployment_that_does_not_listen_at_its_timeout_rolls_back() {
 }
 
 #[test]
+fn the_label_of_a_timeout_replaces_that_of_the_deployment() {
+    for (label, seconds) in [("30m", 1800..1830), ("1m", 60..90)] {
+        let mut world = World::new();
+
+        let outcome = world.deploy(&format!("web=deaf timeout:{label}"));
+
+        assert!(outcome.ends_with("listens on 80, not on 81"), "{outcome}");
+        assert!(seconds.contains(&world.seconds), "{label}: {} s", world.seconds);
+    }
+}
+
+#[test]
 fn a_scaling_waits_for_the_stop_of_the_surplus() {
     let mut world = World::deployed("web=1 x3");
     world.update("web=1");

@@ -94,6 +94,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                     spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"})
                 }
                 "probed" => spec["Labels"]["swarm.primary"] = json!("http:8008/primary"),
+                "timeout" => spec["Labels"][readiness::READY_TIMEOUT_LABEL] = json!(service),
                 "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
                 "removed-secret" => {
                     spec["TaskTemplate"]["ContainerSpec"]["Secrets"] =

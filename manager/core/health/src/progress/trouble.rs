@@ -3,6 +3,8 @@
 use super::{Observation, may_execute};
 use crate::{Reason, taken_ports::find_taken_port};
 use std::time::Duration;
+use swarm_planner::orchestrator::UpdateSettings;
+use swarm_routing::has_routing_labels;
 use swarm_specs::predicates::is_unschedulable;
 use swarm_state::{State, Task};
 use swarm_types::{
@@ -127,10 +129,24 @@ impl Observation<'_> {
         }
     }
 
+    /// Returns the time by which the first of the unready tasks must be ready.
+    #[must_use]
+    pub fn find_start_deadline(&self, not_before: Timestamp) -> Option<Timestamp> {
+        let settings = UpdateSettings::of(self.service);
+        let not_before = not_before.max(self.progressed_at);
+        self.unready.iter().map(|task| settings.start_deadline(task, not_before)).min()
+    }
+
     /// Ask it only when the tasks are ready, because an old task may be the other program.
     #[must_use]
     pub fn find_taken_port(&self, state: &State) -> Option<Trouble> {
-        if self.running.is_empty() {
+        // The doctor names a port that was taken before this change.
+        let spec = &self.service.current.spec;
+        let has_same_ports = self.service.previous.as_ref().is_some_and(|previous| {
+            previous.spec.claimed_ports().eq(spec.claimed_ports())
+                && has_routing_labels(&previous.spec.labels) == has_routing_labels(&spec.labels)
+        });
+        if self.running.is_empty() || has_same_ports {
             return None;
         }
 

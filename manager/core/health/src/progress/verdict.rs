@@ -22,6 +22,8 @@ use swarm_types::{
 
 /// The doctor allows an election the same time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// In this time the planner moves a task beside which no sidecar fits.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 pub struct ProgressQuery<'s> {
@@ -233,10 +235,13 @@ impl ServiceJudge<'_> {
             return None;
         }
 
-        let settings = UpdateSettings::of(observed.service);
-        let not_before = self.query.since.max(observed.progressed_at);
-        let of_tasks = unready().map(|task| settings.start_deadline(task, not_before)).min();
-        Some(of_tasks.unwrap_or(not_before.after(settings.progress_timeout)))
+        Some(observed.find_start_deadline(self.query.since).unwrap_or(self.find_last_deadline()))
+    }
+
+    /// Bounds a wait that no task has a deadline for.
+    fn find_last_deadline(&self) -> Timestamp {
+        let timeout = UpdateSettings::of(self.observed.service).progress_timeout;
+        self.query.since.max(self.observed.progressed_at).after(timeout)
     }
 
     fn judge_ready_tasks(&self) -> Verdict {
@@ -250,10 +255,7 @@ impl ServiceJudge<'_> {
         }
 
         if self.judges_update() && self.has_surplus() {
-            return Verdict::Pending(match observed.find_trouble(self.state(), now) {
-                Some(trouble) if trouble.cause == ProgressCause::HeldStop => trouble,
-                _ => plain_trouble(ProgressCause::Stopping, "Waiting for the old tasks to stop..."),
-            });
+            return self.judge_surplus();
         }
         if self.awaits_updater() {
             let text = "Waiting until the update can no longer roll back...";
@@ -273,6 +275,29 @@ impl ServiceJudge<'_> {
             Some(trouble) if self.judges_update() => Verdict::Failed(trouble),
             _ => Verdict::Done,
         }
+    }
+
+    fn judge_surplus(&self) -> Verdict {
+        let now = self.query.now;
+        let trouble = self.observed.find_trouble(self.state(), now);
+        if let Some(trouble) = trouble.filter(|trouble| trouble.cause == ProgressCause::HeldStop) {
+            return Verdict::Pending(trouble);
+        }
+
+        // An update may keep old replicas for its whole delay.
+        if self.is_updating() || now < self.find_last_deadline() {
+            let text = "Waiting for the old tasks to stop...";
+            return Verdict::Pending(plain_trouble(ProgressCause::Stopping, text));
+        }
+
+        Verdict::Failed(Trouble {
+            cause: ProgressCause::Stopping,
+            reason: Reason::new(
+                "the replicas above the count have not stopped",
+                "Check the agent and the engine of their nodes.",
+            ),
+            task: None,
+        })
     }
 
     /// Returns the time by which each task has passed its health check or has run for the monitor
@@ -344,6 +369,9 @@ impl ServiceJudge<'_> {
         let query = ProgressQuery { selection: Selection::Slots(&slots), ..self.query };
         let sidecars = self.state().sidecars_of(&self.observed.service.current.spec);
 
+        let placed_by = query.since.max(self.observed.running_since).after(PLACEMENT_TIMEOUT);
+        let is_late = query.now >= placed_by;
+
         let mut verdict = Verdict::Done;
         for sidecar in sidecars.filter(|sidecar| self.view.shows_service(sidecar)) {
             let observed =
@@ -359,6 +387,9 @@ impl ServiceJudge<'_> {
 
             match (ServiceJudge { view: self.view, observed: &observed, query }).judge() {
                 Verdict::Failed(trouble) => return Verdict::Failed(of_sidecar(trouble)),
+                Verdict::Pending(trouble) if trouble.cause == ProgressCause::NoNode && is_late => {
+                    return Verdict::Failed(of_sidecar(trouble));
+                }
                 Verdict::Pending(trouble) if trouble.cause == ProgressCause::Verifying => {
                     verdict = Verdict::Pending(trouble);
                 }

@@ -126,10 +126,12 @@ impl Task {
     }
 
     /// Whether `old` need not wait any longer for this successor. A check that always fails, for
-    /// example because its program is missing, thus blocks no drain.
+    /// example because its program is missing, thus blocks no drain. Neither does a wrong port.
     #[must_use]
     pub fn can_take_over_from(&self, old: &Self) -> bool {
-        self.is_running() || self.is_failing_check() && old.is_failing_check()
+        self.is_running()
+            || self.is_failing_check() && old.is_failing_check()
+            || self.awaits_port() && old.awaits_port()
     }
 
     /// Must follow the change of the status, and precede that of `running_since`.

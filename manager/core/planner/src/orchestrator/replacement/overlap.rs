@@ -6,17 +6,14 @@ use super::{
     predecessor::{running_predecessor, stopping_predecessor},
     relocation,
     restart::{restart, should_restart},
-    settings::UpdateSettings,
+    settings::{UpdateSettings, ready_timeout},
     step,
     stop_cause::StopCause,
 };
 use crate::{orchestrator::service_pass::ServicePass, plan::Progress, slots::SlotKey};
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_specs::{
-    defaults::PROGRESS_DEADLINE,
-    predicates::{
-        is_desired, is_drained, is_live, is_unschedulable, may_run_tasks, task_to_replace,
-    },
+use swarm_specs::predicates::{
+    is_desired, is_drained, is_live, is_unschedulable, may_run_tasks, task_to_replace,
 };
 use swarm_state::Task;
 use swarm_types::TaskState;
@@ -56,7 +53,7 @@ pub(crate) fn may_outstay_drain(pass: &ServicePass<'_, '_>, task: &Task) -> bool
 fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, new: Option<&Task>) {
     if !old.is_draining() {
         // An update has created the successor already.
-        let until = pass.planning.now.after(PROGRESS_DEADLINE);
+        let until = pass.planning.now.after(ready_timeout(&pass.service()));
         if new.is_some() {
             pass.edit(key, old.id, |task| {
                 task.give_up_slot();
@@ -69,7 +66,7 @@ fn advance_eviction(pass: &mut ServicePass<'_, '_>, key: SlotKey, old: &Task, ne
     let until = old
         .moving_until(pass.planning.now)
         .unwrap_or_default()
-        .max(pass.planning.leader_since.after(PROGRESS_DEADLINE));
+        .max(pass.planning.leader_since.after(ready_timeout(&pass.service())));
     match new {
         Some(new) if new.can_take_over_from(old) || is_unschedulable(new) => {
             pass.stop(key, old.id, StopCause::Drain)

@@ -9,19 +9,16 @@
 
 use super::{
     request::{Replacement, Urgency},
-    settings::UpdateSettings,
+    settings::{UpdateSettings, ready_timeout},
 };
 use crate::{
     orchestrator::{eligibility::is_excluded, service_pass::ServicePass},
     slots::SlotKey,
 };
 use std::sync::Arc;
-use swarm_specs::{
-    defaults::PROGRESS_DEADLINE,
-    predicates::{
-        awaits_first_run, awaits_verdict, ended_by_itself, is_before_first_run,
-        is_created_by_update, is_desired, is_live, is_on_node, is_unschedulable,
-    },
+use swarm_specs::predicates::{
+    awaits_first_run, awaits_verdict, ended_by_itself, is_before_first_run, is_created_by_update,
+    is_desired, is_live, is_on_node, is_unschedulable,
 };
 use swarm_state::{Service, Task};
 use swarm_types::{
@@ -210,7 +207,7 @@ pub(crate) fn down_until(pass: &mut ServicePass<'_, '_>, key: SlotKey) -> Option
         new.is_part_of_update() || (new.is_part_of_move() || was_stopped) && !is_unschedulable(new)
     };
 
-    let until = new.created_at.after(PROGRESS_DEADLINE);
+    let until = new.created_at.after(ready_timeout(&pass.service()));
     if !is_deliberate || pass.planning.now >= until {
         return None;
     }

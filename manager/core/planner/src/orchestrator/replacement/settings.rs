@@ -68,8 +68,7 @@ impl UpdateSettings {
             start_first: starts_first(service),
             // The old task may take two periods: one for its open requests, and one after its stop
             // signal.
-            progress_timeout: read_ready_timeout(&spec.labels)
-                .unwrap_or(PROGRESS_DEADLINE)
+            progress_timeout: ready_timeout(service)
                 .max(grace.saturating_mul(2))
                 .saturating_add(start_time)
                 .saturating_add(grace),
@@ -117,6 +116,11 @@ impl UpdateSettings {
     pub(crate) fn is_overdue(self, task: &Task, planning: &PlanningPass<'_>) -> bool {
         awaits_verdict(task) && planning.now >= self.progress_deadline(task, planning)
     }
+}
+
+/// Returns the time that a new task has to become ready, without the periods that its spec adds.
+pub(crate) fn ready_timeout(service: &Service) -> Duration {
+    read_ready_timeout(&service.current.spec.labels).unwrap_or(PROGRESS_DEADLINE)
 }
 
 /// Whether the update policy says `stop-first`, and each task has an identity of its own. Such a

@@ -4,15 +4,12 @@ use super::{
     predecessor::{running_predecessor, stopping_predecessor},
     request::{OnFailure, Replacement},
     restart::inherited_history,
-    settings::UpdateSettings,
+    settings::{UpdateSettings, ready_timeout},
     stop_cause::StopCause,
 };
 use crate::{orchestrator::service_pass::ServicePass, slots::SlotKey};
 use std::{cmp::Reverse, sync::Arc};
-use swarm_specs::{
-    defaults::PROGRESS_DEADLINE,
-    predicates::{is_desired, is_live, is_on_node},
-};
+use swarm_specs::predicates::{is_desired, is_live, is_on_node};
 use swarm_state::Task;
 use swarm_types::TaskState;
 
@@ -25,7 +22,7 @@ pub(crate) fn begin(
     let now = pass.planning.now;
     let (deadline, target) = match on_failure {
         OnFailure::FailUpdate => (None, None),
-        OnFailure::Retry => (Some(now.after(PROGRESS_DEADLINE)), None),
+        OnFailure::Retry => (Some(now.after(ready_timeout(&pass.service()))), None),
         OnFailure::KeepOld(rebalance) => {
             let settings = UpdateSettings::of(&pass.service());
             let deadline = now.after(settings.progress_timeout.saturating_add(settings.monitor));

@@ -56,7 +56,8 @@ pub(crate) fn named_failure_action(service: &Service) -> Option<FailureAction> {
 /// Whether the service is no server, and a task has exited with 0. A migration that is written as a
 /// service fails each update by its early exit, and a rollback would run the old one again.
 fn ends_by_itself(state: &State, service: &Service) -> bool {
-    if takes_requests(&service.current.spec) {
+    let has_listened = state.tasks_of_service(service.id).any(|task| task.has_listened());
+    if takes_requests(&service.current.spec) || has_listened {
         return false;
     }
 

@@ -98,12 +98,12 @@ fn a_new_route_applies_to_a_running_task() {
 }
 
 #[test]
-fn an_outdated_task_keeps_the_route_of_its_program() {
+fn an_outdated_task_that_is_ready_needs_no_new_port() {
     let mut service = RoutedService::new(true);
     service.receive([1]);
 
     service.update(web("web:2", 82));
     service.add_task(2);
 
-    assert_eq!(service.receive([1, 2]), [[81], [82]]);
+    assert_eq!(service.receive([1, 2]), [vec![], vec![82]]);
 }

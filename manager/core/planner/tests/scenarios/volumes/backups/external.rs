@@ -105,9 +105,13 @@ fn storage_that_may_differ_is_saved_on_each_node() {
 
 /// Runs a backup of `files` whose node has read these mounts.
 fn save_from(leader: &mut Leader, mounts: &[SourceMount]) {
-    leader.request("files").unwrap();
-    let step = leader.steps().into_iter().find(|step| describe(step) == "save files").unwrap();
-    let mut output = leader.execute(&step).unwrap();
+    leader.request("files").expect("the run starts");
+    let step = leader
+        .steps()
+        .into_iter()
+        .find(|step| describe(step) == "save files")
+        .expect("the run saves the files");
+    let mut output = leader.execute(&step).expect("the step succeeds");
     output.mounts.insert(output.snapshots[0].id.clone(), mounts.to_vec());
 
     let changes = backups::record_step(&leader.world.state, &step, &Ok(output), leader.world.now);
