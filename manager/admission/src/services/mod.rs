@@ -22,7 +22,8 @@ use data_warnings::{add_data_warnings, check_new_job, describe_second_writer};
 use std::sync::Arc;
 use swarm_access::{
     Admission, PrincipalName, ReplacedService, View, check_sidecar_group, complete_admin_limits,
-    complete_restricted_spec, describe_new_defaults, scaled_spec,
+    complete_restored_spec, complete_restricted_spec, describe_first_defaults,
+    describe_new_defaults, scaled_spec,
     user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
 };
 use swarm_data::volumes::{
@@ -127,7 +128,11 @@ impl StatefulSteps for CreateService {
             return Err(ApiError::ServiceExists(spec.name));
         }
         let mut spec = resolve_networks(view, spec)?;
-        complete_restricted_spec(view, &mut spec, None);
+        if matches!(self.step, Some(StackStep::Restore(..))) {
+            complete_restored_spec(view, &mut spec);
+        } else {
+            complete_restricted_spec(view, &mut spec, None);
+        }
 
         let restored_author = match &self.step {
             Some(StackStep::Restore(_, author)) => author.clone(),
@@ -138,7 +143,10 @@ impl StatefulSteps for CreateService {
         complete_placement(&view.state, &mut spec, limited_author.is_some(), &versions);
 
         check_exposure(view, &spec, None, self.step.as_ref())?;
-        let warning = describe_consequences(view, &spec, None);
+        let warning = describe_consequences(view, &spec, None)
+            .into_iter()
+            .chain(describe_first_defaults(view, &self.spec, &spec))
+            .reduce(|first, second| format!("{first}\n{second}"));
         Ok(ResolvedCreation { spec, limited_author, warning })
     }
 
@@ -317,12 +325,17 @@ impl StatefulSteps for UpdateService {
         let mut spec = resolve_networks(view, spec)?;
 
         let restored = previous.map(|previous| previous.payload_versions.clone());
+        let keeps_versions = self.resolve_versions(view, &service, previous, &spec)
+            == service.current.payload_versions;
         let replaced = ReplacedService {
             service: &service,
             is_rollback: self.is_rollback(),
-            keeps_versions: self.resolve_versions(view, &service, previous, &spec)
-                == service.current.payload_versions,
+            keeps_versions,
+            deploys_versions: self.step.is_some() && !keeps_versions,
         };
+        if replaced.deploys_versions {
+            add_admin_limits(view, &mut spec);
+        }
         complete_restricted_spec(view, &mut spec, Some(replaced));
 
         let limited_author = if admission.is_some() && replaced.stays_with_admin(view, &spec) {
@@ -814,10 +827,8 @@ fn apply_policy<'a>(
     let admission = Admission::of(view, &spec.labels, stored.map(|stored| &stored.labels))?;
 
     // New limits would replace the tasks of a service that the client only scales.
-    if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
-        && stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none())
-    {
-        complete_admin_limits(policy, &mut spec.task_template);
+    if stored.is_none_or(|stored| scaled_spec(view, stored, spec).is_none()) {
+        add_admin_limits(view, spec);
     }
     let Some(admission) = admission else { return Ok(None) };
 
@@ -832,6 +843,13 @@ fn apply_policy<'a>(
 
     admission.admit_service(spec)?;
     Ok(Some(admission))
+}
+
+fn add_admin_limits(view: &View, spec: &mut ServiceSpec) {
+    if let Some(policy) = stack_of(&spec.labels).and_then(|stack| view.state.access().policy(stack))
+    {
+        complete_admin_limits(policy, &mut spec.task_template);
+    }
 }
 
 /// Replaces network names with ids. The engine's predefined networks keep their names.

@@ -66,8 +66,8 @@ pub mod user_data;
 
 pub use admission::{
     Admission, ProxyCompiler, ReplacedService, check_restriction, check_sidecar_group, check_stack,
-    check_task_access, complete_admin_limits, complete_restricted_spec, describe_new_defaults,
-    stack_host_access,
+    check_task_access, complete_admin_limits, complete_restored_spec, complete_restricted_spec,
+    describe_first_defaults, describe_new_defaults, stack_host_access,
 };
 pub use client_group::ClientGroup;
 pub use credentials::{

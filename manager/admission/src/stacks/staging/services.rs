@@ -13,7 +13,9 @@ use crate::{
     status::ApiResult,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use swarm_access::{View, describe_new_defaults, user_data::describe_takeover};
+use swarm_access::{
+    View, describe_first_defaults, describe_new_defaults, user_data::describe_takeover,
+};
 use swarm_deploy::needs_retry;
 use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
 use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
@@ -169,6 +171,8 @@ impl Staging<'_> {
             postponed = find_postponed_settings(self.state(), stored, &spec, &planned.current);
             new_defaults =
                 describe_new_defaults(&stored.current.spec, &spec, &planned.current.spec);
+        } else if let Some(planned) = planned {
+            new_defaults = describe_first_defaults(&self.view, &spec, &planned.current.spec);
         }
         for setting in &postponed {
             self.warnings.push(format!(

@@ -1,7 +1,7 @@
 //! Tests that the defaults of a restricted stack do not depend on the client.
 
 use super::{
-    deployments::{DEPLOY, file, idle, succeed},
+    deployments::{DEPLOY, ROLLBACK, file, idle, succeed},
     plans::plan_of,
     *,
 };
@@ -135,4 +135,52 @@ async fn only_the_service_of_an_admin_stays_on_a_manager() {
     assert_eq!(settings(&world, "shop_tool")[1], on_managers);
     assert_eq!(of_admin[1], Value::Null);
     assert_eq!(settings(&world, "shop_db")[1], json!(["node.role!=manager"]));
+}
+
+#[tokio::test]
+async fn a_rollback_creates_a_pruned_service_with_the_limits_that_it_had() {
+    let (world, [admin, _]) = with_older_database().await;
+    succeed(&world, &admin, DEPLOY, &file("AAAA", &[idle("shop_web", "web:1")])).await;
+
+    succeed(&world, &admin, ROLLBACK, &Value::Null).await;
+
+    assert_eq!(settings(&world, "shop_db")[0], Value::Null);
+}
+
+#[tokio::test]
+async fn an_admin_learns_the_defaults_of_a_new_service() {
+    let (_world, [admin, _]) = with_older_database().await;
+
+    let plan = json!(plan_of(&admin, &file("AAAA", &[idle("shop_web", "web:1")])).await);
+    let created = allowed(admin.create(&service("shop_a")).await);
+
+    for response in [plan, created] {
+        assert!(response.to_string().contains("a memory limit of 512 MiB"), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_secret_alone_brings_the_limits() {
+    let (world, [_, deployer]) = with_older_database().await;
+    set_policy(&world, json!({"Quota": {"memory": 1 << 30}})).await;
+
+    succeed(&world, &deployer, DEPLOY, &file("BBBB", &[idle("shop_db", "db:1")])).await;
+
+    assert_eq!(settings(&world, "shop_db")[0], json!({"MemoryBytes": 512 << 20, "Pids": 4096}));
+}
+
+#[tokio::test]
+async fn a_drained_worker_holds_back_no_new_service_of_an_admin_and_changes_no_other() {
+    let (world, [admin, _]) = with_older_database().await;
+    let request = file("AAAA", &[idle("shop_db", "db:1"), idle("shop_web", "web:1")]);
+    succeed(&world, &admin, DEPLOY, &request).await;
+    let node = allowed(world.get("/nodes/w1").await);
+    let path = format!("/nodes/w1/update?version={}", node["Version"]["Index"]);
+    allowed(world.post(&path, &with(node["Spec"].clone(), "/Availability", json!("drain"))).await);
+
+    let changes = plan_of(&admin, &request).await.changes;
+    allowed(admin.create(&service("shop_a")).await);
+
+    assert_eq!(json!(changes), json!([]));
+    assert_eq!(settings(&world, "shop_a")[1], Value::Null);
 }

@@ -16,11 +16,12 @@ use crate::{
     View, scaled_spec,
     user_data::{check_within_grants, has_user_data},
 };
+use std::sync::Arc;
 use swarm_planner::revisions::is_same_spec;
 use swarm_specs::{Constraint, SpecConstraints, defaults::normalized, predicates::is_on_node};
 use swarm_state::{CopyState, Node, Service, State};
 use swarm_types::{
-    Limits, Mount, MountType, NodeId, ServiceSpec, TaskSpec,
+    Availability, Limits, Mount, MountType, NodeId, NodeState, ServiceSpec, TaskSpec,
     access::{StackPolicy, stack_of},
 };
 
@@ -31,6 +32,9 @@ pub struct ReplacedService<'a> {
     pub is_rollback: bool,
     /// The write brings no other version of a secret or config.
     pub keeps_versions: bool,
+    /// The write is a step of a deployment, and replaces the tasks for such a version. Any other
+    /// write may leave a version out.
+    pub deploys_versions: bool,
 }
 
 impl ReplacedService<'_> {
@@ -53,24 +57,42 @@ pub fn complete_restricted_spec(
     spec: &mut ServiceSpec,
     replaced: Option<ReplacedService<'_>>,
 ) {
-    let Some(stack) = stack_of(&spec.labels) else { return };
-    let policy = Admission::of_stack(view, stack).policy;
-    let is_admin = view.principal.is_cluster_admin();
-
-    // The write of a deployer restricts its stack.
-    if is_admin && !policy.restricted {
-        return;
-    }
+    let Some(policy) = find_restricted_policy(view, spec) else { return };
 
     complete_limits(&view.state, &mut spec.task_template, replaced);
+    complete_constraints(view, &policy, spec, replaced);
+}
 
+/// Completes a service that a rollback creates again. It keeps the limits with which it has run.
+pub fn complete_restored_spec(view: &View, spec: &mut ServiceSpec) {
+    if let Some(policy) = find_restricted_policy(view, spec) {
+        complete_constraints(view, &policy, spec, None);
+    }
+}
+
+fn find_restricted_policy(view: &View, spec: &ServiceSpec) -> Option<Arc<StackPolicy>> {
+    let policy = Admission::of_stack(view, stack_of(&spec.labels)?).policy;
+
+    // The write of a deployer restricts its stack.
+    let is_restricted = policy.restricted || !view.principal.is_cluster_admin();
+    is_restricted.then_some(policy)
+}
+
+fn complete_constraints(
+    view: &View,
+    policy: &StackPolicy,
+    spec: &mut ServiceSpec,
+    replaced: Option<ReplacedService<'_>>,
+) {
     if replaced.is_some_and(|replaced| replaced.stays_with_admin(view, spec)) {
         return;
     }
 
     let mut constrained = spec.clone();
-    insert_constraints(&policy, &mut constrained.task_template);
-    if is_admin && needs_own_placement(view, &policy, spec, &constrained, replaced) {
+    insert_constraints(policy, &mut constrained.task_template);
+    if view.principal.is_cluster_admin()
+        && needs_own_placement(view, policy, spec, &constrained, replaced)
+    {
         return;
     }
 
@@ -78,7 +100,7 @@ pub fn complete_restricted_spec(
 }
 
 fn complete_limits(state: &State, template: &mut TaskSpec, replaced: Option<ReplacedService<'_>>) {
-    let Some(ReplacedService { service, is_rollback, .. }) = replaced else {
+    let Some(ReplacedService { service, is_rollback, deploys_versions, .. }) = replaced else {
         insert_built_in_limits(state, template, Some(DEFAULT_MEMORY_BYTES));
         return;
     };
@@ -90,7 +112,7 @@ fn complete_limits(state: &State, template: &mut TaskSpec, replaced: Option<Repl
     }
 
     // A limit alone replaces no task.
-    if without_placement(running) == without_placement(template) {
+    if !deploys_versions && without_placement(running) == without_placement(template) {
         return;
     }
 
@@ -119,7 +141,7 @@ fn needs_own_placement(
     }
 
     // The spec asks for nodes that the stack excludes, as with `node.role==manager`.
-    if fits_any_node(state, spec) && !fits_any_node(state, constrained) {
+    if loses_all_nodes(state, spec, constrained, |_| true) {
         return true;
     }
 
@@ -128,6 +150,11 @@ fn needs_own_placement(
         && missing_constraints(policy, &service.current.spec.task_template).is_empty()
     {
         return false;
+    }
+
+    // All workers are drained or down. This comes later, so that an outage removes no constraint.
+    if loses_all_nodes(state, spec, constrained, accepts_tasks) {
+        return true;
     }
 
     let missing = missing_constraints(policy, &spec.task_template);
@@ -141,9 +168,23 @@ fn needs_own_placement(
     would_move || check_within_grants(state, &view.principal.name.to_string(), constrained).is_err()
 }
 
-fn fits_any_node(state: &State, spec: &ServiceSpec) -> bool {
-    let constraints = SpecConstraints::of(spec).resolve(state);
-    constraints.is_ok_and(|constraints| state.nodes().any(|node| satisfies(node, &constraints)))
+/// Whether `spec` fits a node that `counts`, and `constrained` fits none.
+fn loses_all_nodes(
+    state: &State,
+    spec: &ServiceSpec,
+    constrained: &ServiceSpec,
+    counts: fn(&Node) -> bool,
+) -> bool {
+    let fits_any_node = |spec: &ServiceSpec| {
+        SpecConstraints::of(spec).resolve(state).is_ok_and(|constraints| {
+            state.nodes().any(|node| counts(node) && satisfies(node, &constraints))
+        })
+    };
+    fits_any_node(spec) && !fits_any_node(constrained)
+}
+
+fn accepts_tasks(node: &Node) -> bool {
+    node.api.spec.availability == Availability::Active && node.api.status.state != NodeState::Down
 }
 
 fn satisfies(node: &Node, constraints: &[Constraint]) -> bool {
@@ -173,6 +214,20 @@ fn list_used_nodes(
     }
 
     nodes
+}
+
+/// Names the defaults of an admin's new service, who may not expect them in a restricted stack.
+#[must_use]
+pub fn describe_first_defaults(
+    view: &View,
+    sent: &ServiceSpec,
+    admitted: &ServiceSpec,
+) -> Option<String> {
+    if !view.principal.is_cluster_admin() || find_restricted_policy(view, admitted).is_none() {
+        return None;
+    }
+
+    describe_new_defaults(sent, sent, admitted)
 }
 
 /// Names the settings that admission has added to the `sent` spec, and that the `running` one lacks.

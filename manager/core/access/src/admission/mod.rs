@@ -25,7 +25,10 @@ mod restriction;
 
 pub use completion::complete_admin_limits;
 pub(crate) use completion::{default_cpus, default_memory, missing_constraints};
-pub use defaults::{ReplacedService, complete_restricted_spec, describe_new_defaults};
+pub use defaults::{
+    ReplacedService, complete_restored_spec, complete_restricted_spec, describe_first_defaults,
+    describe_new_defaults,
+};
 pub use host_options::stack_host_access;
 pub use restriction::{ProxyCompiler, check_restriction};
 pub use sidecars::check_sidecar_group;
