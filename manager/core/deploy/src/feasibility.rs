@@ -15,11 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
     accounting::{resolve_partners, resolve_rivals},
     commands::remove_service,
+    orchestrator::nodes_excluded_by_affinity,
     scheduler::{LastingObstacle, is_global_without_node, preview_placement},
 };
 use swarm_specs::SpecConstraints;
 use swarm_state::{Service, State};
-use swarm_types::{ROUTE_LABEL, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL};
+use swarm_types::{
+    NodeId, ROUTE_LABEL, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL,
+};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
@@ -143,7 +146,17 @@ impl PlannedStack<'_> {
     /// For example, the file renames `proxy` to `edge`, and has a typing error in the constraint.
     fn find_successor_without_node(&self, successor: &Service) -> Option<Infeasibility> {
         let needs_no_task = successor.current.spec.mode.is_job() || is_scaled_to_zero(successor);
-        if self.pruned.is_empty() || needs_no_task || !matches_no_node(self.after, successor) {
+        if self.pruned.is_empty() || needs_no_task {
+            return None;
+        }
+
+        // Affinity follows the present tasks, which tell nothing if the deployment moves them.
+        let excluded = if self.moves_partner_or_rival(successor) {
+            BTreeSet::new()
+        } else {
+            list_excluded_nodes(&self.apply_prune(), successor)
+        };
+        if !matches_no_node(self.after, successor, &excluded) {
             return None;
         }
 
@@ -151,13 +164,37 @@ impl PlannedStack<'_> {
             .pruned
             .iter()
             .filter_map(|id| self.before.service(*id))
-            .filter(|old| !is_scaled_to_zero(old) && !matches_no_node(self.before, old))
+            .filter(|old| !is_scaled_to_zero(old))
+            .filter(|old| {
+                !matches_no_node(self.before, old, &list_excluded_nodes(self.before, old))
+            })
             .find(|old| self.gives_way(&old.current.spec, successor))?;
 
         Some(Infeasibility::SuccessorWithoutNode {
             successor: name_of(successor),
             pruned: name_of(replaced),
         })
+    }
+
+    /// Whether the deployment creates a partner of the service, or changes the mode or the
+    /// placement of a partner or a rival.
+    fn moves_partner_or_rival(&self, service: &Service) -> bool {
+        let is_moved = |other: &Service| {
+            self.before.service(other.id).is_some_and(|old| {
+                let (old, new) = (&old.current.spec, &other.current.spec);
+                old.mode != new.mode || old.task_template.placement != new.task_template.placement
+            })
+        };
+
+        for (_, partner) in resolve_partners(self.after, &service.current.spec) {
+            let Some(partner) = partner else { continue };
+            let is_new = self.before.service(partner.id).is_none();
+            if !is_scaled_to_zero(partner) && (is_new || is_moved(partner)) {
+                return true;
+            }
+        }
+
+        resolve_rivals(self.after, &service.current.spec).into_iter().any(|rival| is_moved(rival))
     }
 
     /// Whether the pruned service would lose its work although no task of `successor` runs.
@@ -292,14 +329,26 @@ impl PlannedStack<'_> {
     }
 }
 
+/// A replica that its affinity keeps from each node is pending, and the deployment waits for it.
+fn list_excluded_nodes(state: &State, service: &Service) -> BTreeSet<NodeId> {
+    if service.current.spec.mode.global.is_some() {
+        nodes_excluded_by_affinity(state, service)
+    } else {
+        BTreeSet::new()
+    }
+}
+
 /// Counts the nodes that are down or drained too.
-fn matches_no_node(state: &State, service: &Service) -> bool {
+fn matches_no_node(state: &State, service: &Service, excluded: &BTreeSet<NodeId>) -> bool {
     // Admission reports a malformed constraint.
     let constraints = SpecConstraints::of(&service.current.spec).resolve(state).unwrap_or_default();
-    let has_node =
-        state.nodes().any(|node| constraints.iter().all(|constraint| constraint.matches(node)));
+    let has_node = state
+        .nodes()
+        .filter(|node| !excluded.contains(&node.id()))
+        .any(|node| constraints.iter().all(|constraint| constraint.matches(node)));
 
-    !constraints.is_empty() && !has_node
+    let has_rules = !constraints.is_empty() || !excluded.is_empty();
+    has_rules && !has_node
 }
 
 /// Whether both specs have the same route, or publish the same port.

@@ -53,3 +53,22 @@ async fn the_service_of_a_disabled_profile_stays() {
     assert_eq!(world.get("/services/shop_adminer").await.0, StatusCode::OK);
     assert_eq!(world.get("/services/shop_old").await.0, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_service_is_pruned_for_a_successor_that_its_affinity_keeps_from_each_node() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let first = request_of(&admin, "services: {old: {image: x, deploy: {mode: global}}}").await;
+    allowed(admin.post("/swarm/stacks/shop/deploy", &first).await);
+
+    // The new partner has no task yet, and will get one.
+    for (partner, is_refused) in [("typo", true), ("db", false)] {
+        let file = "services: {db: {image: y}, new: {image: x, deploy: {mode: global, \
+            labels: {swarm.placement.with: PARTNER}}}}"
+            .replace("PARTNER", partner);
+
+        let errors = plan_of(&admin, &request_of(&admin, &file).await).await.errors.join("\n");
+
+        assert_eq!(errors.contains(REFUSAL), is_refused, "{partner}: {errors}");
+    }
+}
