@@ -9,7 +9,7 @@ use crate::query::Filters;
 use crate::wait::{outlast_outage, poll};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use swarm_types::{Node, NodeState, Task, TaskState};
+use swarm_types::{Node, NodeState, ServiceId, Task, TaskState};
 
 /// The engine's grace period for a spec that names none.
 const STOP_GRACE: Duration = Duration::from_secs(10);
@@ -35,9 +35,28 @@ pub(crate) async fn wait_until_stopped(
         return Ok(());
     }
 
+    wait_for_tasks(|task| service_name(task, services).is_some(), services, filters, cli).await
+}
+
+/// Like [`wait_until_stopped`], for all tasks that `filters` select. An earlier command may have
+/// removed their services, which `services` then lacks.
+pub(crate) async fn wait_until_all_stopped(
+    services: &ServiceNames,
+    filters: &Filters,
+    cli: &Cli,
+) -> CliResult {
+    wait_for_tasks(|_| true, services, filters, cli).await
+}
+
+async fn wait_for_tasks(
+    is_awaited: impl Fn(&Task) -> bool,
+    services: &ServiceNames,
+    filters: &Filters,
+    cli: &Cli,
+) -> CliResult {
     let path = filters.url("/tasks", &[]);
     let mut tasks: Vec<Task> = outlast_outage(async || cli.api.get(&path).await).await?;
-    tasks.retain(|task| may_run(task) && service_name(task, services).is_some());
+    tasks.retain(|task| may_run(task) && is_awaited(task));
     if tasks.is_empty() {
         return Ok(());
     }
@@ -114,7 +133,8 @@ fn name_tasks(tasks: &[Task], services: &ServiceNames, nodes: &[Node]) -> String
 }
 
 fn name_task(task: &Task, services: &ServiceNames, nodes: &[Node]) -> String {
-    let service = service_name(task, services).map_or("", String::as_str);
+    let id = task.service_id.as_ref().map_or("", ServiceId::as_str);
+    let service = service_name(task, services).map_or(id, String::as_str);
     let host =
         find_node(task, nodes).map_or("a removed node", |node| node.description.hostname.as_str());
 

@@ -6,7 +6,7 @@ use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::warn;
 use crate::query::{Filters, with_stack_filter};
-use crate::removal::{ServiceNames, wait_until_stopped};
+use crate::removal::{ServiceNames, wait_until_all_stopped, wait_until_stopped};
 use swarm_client::paths;
 use swarm_types::deploy::{ObjectChange, ObjectKind};
 
@@ -23,7 +23,10 @@ pub(super) async fn rm(stacks: &[String], detach: bool, cli: &Cli) -> CliResult 
 
     if !detach {
         for (stack, removed) in removals {
-            failures.extend(wait_for_removed(stack, &removed, cli).await.err());
+            // An interrupted `stack rm` leaves tasks, but no service to remove.
+            let services = name_services(&removed);
+            let filters = with_stack_filter(Filters::default(), stack);
+            failures.extend(wait_until_all_stopped(&services, &filters, cli).await.err());
         }
     }
     CliError::join(failures)
@@ -45,11 +48,14 @@ pub(super) async fn wait_for_removed(
     removed: &[ObjectChange],
     cli: &Cli,
 ) -> CliResult {
-    let services: ServiceNames = removed
+    let services = name_services(removed);
+    wait_until_stopped(&services, &with_stack_filter(Filters::default(), stack), cli).await
+}
+
+fn name_services(removed: &[ObjectChange]) -> ServiceNames {
+    removed
         .iter()
         .filter(|change| change.kind == ObjectKind::Service)
         .map(|change| (change.id.clone(), change.name.clone()))
-        .collect();
-
-    wait_until_stopped(&services, &with_stack_filter(Filters::default(), stack), cli).await
+        .collect()
 }

@@ -18,7 +18,7 @@ fn task(letter: char, service: char, state: &str) -> Value {
     })
 }
 
-/// The task of `web` runs on `host-2` for three listings. That of another service never stops.
+/// The task of `web` runs on `host-2` for three listings. That of another stack never stops.
 fn stopping_daemon(node_state: &'static str) -> FakeDaemon {
     let listings = AtomicU32::new(0);
     FakeDaemon::new(move |request: &Request| {
@@ -31,10 +31,15 @@ fn stopping_daemon(node_state: &'static str) -> FakeDaemon {
             "POST /swarm/stacks/s/remove" => {
                 json!([{"Kind": "service", "Name": "web", "ID": id('a'), "Action": "remove"}])
             }
+            "POST /swarm/stacks/removed/remove" => json!([]),
             "GET /tasks" => {
                 let has_stopped = listings.fetch_add(1, Ordering::SeqCst) >= 3;
                 let state = if has_stopped { "shutdown" } else { "running" };
-                json!([task('t', 'a', state), task('u', 'b', "running")])
+                if request.query.contains("namespace") {
+                    json!([task('t', 'a', state)])
+                } else {
+                    json!([task('t', 'a', state), task('u', 'b', "running")])
+                }
             }
             "GET /nodes" => {
                 let mut worker = node('y', "host-2", Value::Null);
@@ -61,6 +66,16 @@ fn a_removal_returns_when_its_own_tasks_have_stopped() {
         assert_eq!(run, CliOutput::ok(out));
         assert_eq!(count_requests(&daemon, "GET /tasks"), 4, "{line}");
     }
+}
+
+#[test]
+fn a_repeated_removal_of_a_stack_waits_for_the_tasks_that_are_left() {
+    let daemon = stopping_daemon("ready");
+
+    let run = daemon.run("stack rm removed");
+
+    assert_eq!(run.code, 0, "{run:?}");
+    assert_eq!(count_requests(&daemon, "GET /tasks"), 4);
 }
 
 #[test]
