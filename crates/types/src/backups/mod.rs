@@ -20,6 +20,8 @@ pub const RESTORE_FAILURE: &str = "could not restore";
 /// Begins the refusal of a node whose freeze has reached its limit. A refusal has no code, so these
 /// words are a format.
 pub const FREEZE_OVERRUN: &str = "the copy needs a pause of more than";
+/// Part of the refusal of a node that lacks a mount. These words are a format too.
+pub const MISSING_MOUNT: &str = "had files of the last backup, and is not mounted";
 
 /// A reason for which a node refuses a backup, and on which the leader acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,4 +30,6 @@ pub enum BackupFault {
     FreezeOverrun,
     /// The disk of the node has no room for the copy.
     LackOfSpace,
+    /// The node lacks a mount from which the last snapshot was read.
+    MissingMount,
 }

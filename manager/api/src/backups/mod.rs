@@ -124,7 +124,7 @@ pub(crate) async fn accept(context: &Context, request: &ApiRequest) -> ApiResult
         }
 
         let has_loss =
-            |source: &BackupSource| source.shrunk_from().is_some() || source.may_lack_mount();
+            |source: &BackupSource| source.shrunk_from().is_some() || source.lacks_mount();
         require_one_node(view, &selection, has_loss)?;
 
         let changes = accept_shrinkage(&view.state, &selects);

@@ -269,6 +269,9 @@ pub struct BackupFailure {
     /// The last attempt has failed because the disk of its node lacked space.
     #[serde(default, skip_serializing_if = "swarm_types::is_default")]
     pub lacked_space: bool,
+    /// The last attempt has failed because its node lacked a mount of the last snapshot.
+    #[serde(default, skip_serializing_if = "swarm_types::is_default")]
+    pub lacked_mount: bool,
 }
 
 /// The backup or the verification of some sources. Several runs may be active.
@@ -353,11 +356,11 @@ impl BackupSource {
         saved.mounts.iter().filter(|mount| is_same_node || mount.is_network).cloned().collect()
     }
 
-    /// Whether the last backup has failed, and a missing mount may be the cause.
+    /// Whether the last backup has failed for a missing mount that is still expected.
     #[must_use]
-    pub fn may_lack_mount(&self) -> bool {
-        let has_failed = self.last_backup.as_ref().is_some_and(|last| last.failure.is_some());
-        has_failed && !self.expected_mounts().is_empty()
+    pub fn lacks_mount(&self) -> bool {
+        let failure = self.last_backup.as_ref().and_then(|last| last.failure.as_ref());
+        failure.is_some_and(|failure| failure.lacked_mount) && !self.expected_mounts().is_empty()
     }
 
     /// Returns `state`, `images`, the name of a volume or the path of a bind.

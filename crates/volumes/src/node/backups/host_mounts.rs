@@ -19,7 +19,10 @@ use swarm_files::{
     ignore_not_found,
 };
 use swarm_types::{
-    backups::mounts::{SOURCE_MOUNTS_MAX, SourceMount},
+    backups::{
+        MISSING_MOUNT,
+        mounts::{SOURCE_MOUNTS_MAX, SourceMount},
+    },
     claims::{is_host_path, is_network_file_system},
 };
 
@@ -47,7 +50,7 @@ fn require_mounts(location: &DataPath, expected: &[SourceMount]) -> Result {
         if !present.is_some_and(|present| has_same_files(&present, former, &location.path)) {
             let kind = if former.is_network { "network share" } else { "file system" };
             return Err(refused(format!(
-                "the {kind} at {} had files of the last backup, and is not mounted; mount it, \
+                "the {kind} at {} {MISSING_MOUNT}; mount it, \
                  or run `swarm backup accept {}` if the data has left it",
                 former.point,
                 location.mount_source.display()

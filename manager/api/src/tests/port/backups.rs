@@ -70,6 +70,7 @@ fn failed(error: &str) -> Option<BackupAttempt> {
             count: 1,
             error: error.to_owned(),
             lacked_space: false,
+            lacked_mount: false,
         }),
     })
 }

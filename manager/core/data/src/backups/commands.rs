@@ -293,7 +293,7 @@ pub fn accept_shrinkage(state: &State, selects: &dyn Fn(&BackupSource) -> bool) 
     let mut sources = SourceDrafts::new(state);
     for source in sources.all.values_mut().filter(|source| selects(source)).map(Arc::make_mut) {
         source.snapshots.iter_mut().for_each(|snapshot| snapshot.held_below_bytes = None);
-        if source.may_lack_mount() {
+        if source.lacks_mount() {
             source.saved_mounts = None;
         }
 

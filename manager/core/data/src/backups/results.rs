@@ -84,8 +84,7 @@ pub fn record_step(
             Ok(output) => output.failures.get(&index).map_or(Ok(output), Err),
             Err(error) => Err(error),
         };
-        let lacked_space =
-            outcome.is_err_and(|error| error.fault == Some(BackupFault::LackOfSpace));
+        let fault = outcome.err().and_then(|error| error.fault);
         let outcome = outcome.map_err(|error| explain_failure(step, error));
 
         let result = match &step.action {
@@ -115,7 +114,7 @@ pub fn record_step(
 
                 source.skips_retry = !runs.is_empty()
                     && runs.iter().all(|run| matches!(run.requester, Requester::Limited { .. }));
-                record_backup_attempt(source, result, lacked_space, now)
+                record_backup_attempt(source, result, fault, now)
             }
         };
 
@@ -161,7 +160,13 @@ pub fn forget_missing_snapshots(
 
     if let Some(missing) = needed.filter(|snapshot| !listed.contains(&snapshot.id)) {
         let error = format!("the snapshot of {} is missing in the target", missing.time);
-        let failure = Some(BackupFailure { since: now, count: 1, error, lacked_space: false });
+        let failure = Some(BackupFailure {
+            since: now,
+            count: 1,
+            error,
+            lacked_space: false,
+            lacked_mount: false,
+        });
         updated.last_verification = Some(BackupAttempt { ended_at: now, failure });
     }
     Change::update(Object::BackupSource(Arc::new(updated)))
@@ -350,12 +355,13 @@ fn mark_missing(source: &mut BackupSource, listed: &[BackupSnapshot]) -> Result<
 fn record_backup_attempt(
     source: &mut BackupSource,
     result: Result<(), String>,
-    lacked_space: bool,
+    fault: Option<BackupFault>,
     now: Timestamp,
 ) -> Result<(), String> {
     let result = record_attempt(&mut source.last_backup, result, now);
     if let Some(BackupAttempt { failure: Some(failure), .. }) = &mut source.last_backup {
-        failure.lacked_space = lacked_space;
+        failure.lacked_space = fault == Some(BackupFault::LackOfSpace);
+        failure.lacked_mount = fault == Some(BackupFault::MissingMount);
     }
     result
 }
@@ -375,6 +381,7 @@ fn record_attempt(
         count: count.saturating_add(1),
         error,
         lacked_space: false,
+        lacked_mount: false,
     });
     *last = Some(BackupAttempt { ended_at: now, failure });
     result

@@ -51,6 +51,7 @@ fn failed_attempt() -> BackupAttempt {
         count: 1,
         error: "s3://bucket is gone".into(),
         lacked_space: false,
+        lacked_mount: false,
     };
     BackupAttempt { ended_at: START, failure: Some(failure) }
 }

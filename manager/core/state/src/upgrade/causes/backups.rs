@@ -1,7 +1,7 @@
 //! Reads the error of a backup.
 
 use crate::BackupSource;
-use swarm_types::backups::{BackupFault, FREEZE_OVERRUN};
+use swarm_types::backups::{BackupFault, FREEZE_OVERRUN, MISSING_MOUNT};
 
 pub(super) fn convert(source: &BackupSource) -> Option<BackupSource> {
     let failure = source.last_backup.as_ref()?.failure.as_ref()?;
@@ -23,6 +23,8 @@ pub fn derive_backup_fault(error: &str) -> Option<BackupFault> {
         Some(BackupFault::FreezeOverrun)
     } else if error.contains("the disk can spare") || error.contains("the disk is nearly full") {
         Some(BackupFault::LackOfSpace)
+    } else if error.contains(MISSING_MOUNT) {
+        Some(BackupFault::MissingMount)
     } else {
         None
     }

@@ -125,7 +125,7 @@ fn accept(leader: &mut Leader) {
 }
 
 #[test]
-fn a_mount_is_expected_until_the_operator_accepts_a_failure() {
+fn a_mount_is_expected_until_the_operator_accepts_its_absence() {
     let mounts = [SourceMount { point: "/mnt/nas".into(), is_network: true }];
     let mut leader =
         Leader::new(World::with_nodes(1).service_with("web", 1, mount("files")), "last=9");
@@ -134,7 +134,15 @@ fn a_mount_is_expected_until_the_operator_accepts_a_failure() {
     accept(&mut leader);
     leader.failing = "save files";
     leader.work_after(DAY);
+    accept(&mut leader);
     assert_eq!(leader.source("files").expected_mounts(), mounts);
+
+    leader.request("files").unwrap();
+    let step = leader.steps().into_iter().find(|step| describe(step) == "save files").unwrap();
+    let fault = Some(swarm_types::backups::BackupFault::MissingMount);
+    let error = backups::StepError { text: "not mounted".into(), fault };
+    let changes = backups::record_step(&leader.world.state, &step, &Err(error), leader.world.now);
+    leader.world.commit(Actor::Planner, changes);
 
     accept(&mut leader);
     assert!(leader.source("files").expected_mounts().is_empty());
