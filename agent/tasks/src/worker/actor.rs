@@ -12,6 +12,7 @@ mod restart;
 use super::{
     copies::NodeCopies,
     kept_health::RecoveryDelay,
+    port_watch::PortWatch,
     record::TaskRecord,
     request_drain::{wait_for_requests, wait_for_withdrawal},
     sidecars::GroupRole,
@@ -24,7 +25,6 @@ use crate::executor::{
     option_quotes::{mark_exit, mark_start},
     task_files,
 };
-use ports::PortWatch;
 use pre_stop::HookProgress;
 use restart::RestartTimers;
 use std::{collections::BTreeMap, sync::Arc};

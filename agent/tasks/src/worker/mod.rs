@@ -37,6 +37,7 @@ mod copies;
 mod former_nodes;
 mod kept_health;
 mod mounted_volumes;
+mod port_watch;
 mod reconciler;
 mod record;
 mod record_store;

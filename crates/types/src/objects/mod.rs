@@ -4,6 +4,7 @@ pub mod causes;
 pub mod container;
 pub(crate) mod dns_provider;
 pub(crate) mod dns_zone;
+pub(crate) mod listening;
 pub(crate) mod metadata;
 pub mod mount;
 pub mod network;

@@ -1,9 +1,10 @@
 //! Defines tasks, which are single attempts to run a container, and the state transitions that each
 //! actor may perform.
 
+use super::listening::Listening;
 use crate::{
     GenericResource, Labels, NodeId, PortConfig, ServiceId, TaskCause, TaskId, TaskSpec, Timestamp,
-    Version, is_default, limits::truncate_status_text, readiness::Listening, text_enum::text_enum,
+    Version, is_default, limits::truncate_status_text, text_enum::text_enum,
 };
 use serde::{Deserialize, Serialize};
 

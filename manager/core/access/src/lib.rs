@@ -32,7 +32,7 @@
 //! # Where to look
 //!
 //! - `principal.rs` looks up the rights of a client, and `view.rs` hides other stacks.
-//! - `admission/` checks the specs of deployers, and `quota.rs` counts. `admission/defaults.rs`
+//! - `admission/` checks the specs of deployers, and `quota.rs` counts. `stack_defaults.rs`
 //!   completes a spec of a restricted stack, for admins and deployers alike.
 //! - A stack with a deployer is *restricted*, and the nodes and the routes then isolate it.
 //!   `admission/restriction.rs` finds what that would break.
@@ -62,12 +62,12 @@ mod quota;
 mod registries;
 mod scaling;
 mod stack_budget;
+mod stack_defaults;
 pub mod user_data;
 
 pub use admission::{
-    Admission, ProxyCompiler, ReplacedService, check_restriction, check_sidecar_group, check_stack,
-    check_task_access, complete_admin_limits, complete_restored_spec, complete_restricted_spec,
-    describe_first_defaults, describe_new_defaults, stack_host_access,
+    Admission, ProxyCompiler, check_restriction, check_sidecar_group, check_stack,
+    check_task_access, complete_admin_limits, stack_host_access,
 };
 pub use client_group::ClientGroup;
 pub use credentials::{
@@ -89,4 +89,8 @@ pub use registries::{
 };
 pub use scaling::scaled_spec;
 pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
+pub use stack_defaults::{
+    ReplacedService, complete_restored_spec, complete_restricted_spec, describe_first_defaults,
+    describe_new_defaults,
+};
 pub use view::{REDACTED, View};

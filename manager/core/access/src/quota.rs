@@ -8,7 +8,7 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 use swarm_planner::{
-    autoscale::restored_count, canary::canary_count, orchestrator::may_roll_back,
+    autoscale::restored_count, canary::canary_count, failure_policy::may_roll_back,
     pending_rollbacks::pending_rollback,
 };
 use swarm_specs::{

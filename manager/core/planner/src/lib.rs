@@ -88,6 +88,7 @@ pub mod autoscale;
 pub mod canary;
 pub mod commands;
 pub mod cron;
+pub mod failure_policy;
 pub mod payloads;
 pub mod pending_rollbacks;
 pub mod quorum;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: what such a rollback needs stays: its quota, secrets, configs and networks.
 
-use crate::orchestrator::{failure_action, may_roll_back, named_failure_action};
+use crate::failure_policy::{failure_action, may_roll_back, named_failure_action};
 use std::sync::Arc;
 use swarm_specs::spec_diff::is_up_to_date;
 use swarm_state::{Service, Stack, StackRevision, State};

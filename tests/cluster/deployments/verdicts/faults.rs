@@ -122,6 +122,7 @@ impl Release {
         let mut file = json!({"services": {"web": {
             "image": self.image,
             "entrypoint": self.entrypoint,
+            "stop_grace_period": "1s",
             "environment": [format!("PORT={}", self.listening_port)],
             "ports": [format!("{port}:{TARGET_PORT}")],
         }}});

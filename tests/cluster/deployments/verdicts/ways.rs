@@ -16,7 +16,7 @@ use super::site::{Expectation, Site};
 use crate::deployments::{TestStack, expect_exit};
 
 /// Lets a task start on a busy machine, and then wait for its port until the command explains that.
-const SHORT_TIMEOUT: &str = "--timeout 20s";
+const SHORT_TIMEOUT: &str = "--timeout 45s";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Way {

@@ -11,37 +11,16 @@ use super::{Actor, Directive, now};
 use crate::{
     executor::{Health, ListeningSockets, WatchedProcess},
     worker::{
+        port_watch::PortWatch,
         sidecars::GroupRole,
         step::{TaskGoal, is_new_process},
     },
 };
-use futures_util::{StreamExt as _, stream::BoxStream};
 use std::sync::Arc;
 use swarm_types::{
     TaskState,
     readiness::{Listening, PortRule},
 };
-
-/// What the actor remembers of the process that it has last judged.
-pub(super) struct PortWatch {
-    pid: i64,
-    assigned: Arc<PortRule>,
-    /// The assigned rule, or none for a task that keeps its verdict.
-    applied: Arc<PortRule>,
-    /// `None` once the task listens as it should.
-    reads: Option<BoxStream<'static, ListeningSockets>>,
-}
-
-impl PortWatch {
-    /// Returns `None` if the sockets cannot be read. It never returns without a reason to read
-    /// them, and is cancel-safe.
-    pub(super) async fn read_next(watch: &mut Option<Self>) -> Option<ListeningSockets> {
-        match watch.as_mut().and_then(|watch| watch.reads.as_mut()) {
-            Some(reads) => reads.next().await,
-            None => std::future::pending().await,
-        }
-    }
-}
 
 impl Actor {
     /// Starts, keeps or ends the watch. It must precede the step, so that a new process never seems

@@ -1,5 +1,5 @@
 //! Adds the limits and the constraints of a stack to a template. A second completion changes
-//! nothing, so it restarts no task. `defaults.rs` decides which of them a spec gets.
+//! nothing, so it restarts no task. `stack_defaults.rs` decides which of them a spec gets.
 
 use super::logging::complete_log_driver;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use swarm_types::{
 
 pub(super) const NO_MANAGERS: &str = "node.role!=manager";
 const DEFAULT_NANO_CPUS: u64 = 1_000_000_000;
-pub(super) const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
+pub(crate) const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
 /// Threads count too, and a database or a JVM has hundreds.
 const DEFAULT_PIDS: u64 = 4096;
 
@@ -47,7 +47,7 @@ pub(super) fn complete(state: &State, policy: &StackPolicy, template: &mut TaskS
 }
 
 /// Bounds the processes, each tmpfs and the logs, and the memory if `memory_bytes` is set.
-pub(super) fn insert_built_in_limits(
+pub(crate) fn insert_built_in_limits(
     state: &State,
     template: &mut TaskSpec,
     memory_bytes: Option<u64>,
@@ -69,7 +69,7 @@ pub(super) fn insert_built_in_limits(
     complete_log_driver(state, &mut template.log_driver);
 }
 
-pub(super) fn insert_constraints(policy: &StackPolicy, template: &mut TaskSpec) {
+pub(crate) fn insert_constraints(policy: &StackPolicy, template: &mut TaskSpec) {
     let constraints = &mut template.placement.get_or_insert_default().constraints;
     for required in required_constraints(policy) {
         if !constraints.iter().any(|constraint| constraint == required) {

@@ -20,14 +20,12 @@ mod service;
 mod sidecars;
 
 mod completion;
-mod defaults;
 mod restriction;
 
 pub use completion::complete_admin_limits;
-pub(crate) use completion::{default_cpus, default_memory, missing_constraints};
-pub use defaults::{
-    ReplacedService, complete_restored_spec, complete_restricted_spec, describe_first_defaults,
-    describe_new_defaults,
+pub(crate) use completion::{
+    DEFAULT_MEMORY_BYTES, default_cpus, default_memory, insert_built_in_limits, insert_constraints,
+    missing_constraints,
 };
 pub use host_options::stack_host_access;
 pub use restriction::{ProxyCompiler, check_restriction};
@@ -52,7 +50,7 @@ use swarm_types::{
 /// The rules for the objects of one stack.
 pub struct Admission<'a> {
     view: &'a View,
-    policy: Arc<StackPolicy>,
+    pub(crate) policy: Arc<StackPolicy>,
     names: StackNames<'a>,
 }
 

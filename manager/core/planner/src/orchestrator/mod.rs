@@ -28,8 +28,6 @@ pub use replacement::{
     settings::UpdateSettings,
     stop::plan_job_cancellation,
 };
-pub(crate) use update::policy::named_failure_action;
-pub use update::policy::{failure_action, may_roll_back};
 
 use crate::{
     allocator::reservations::{has_sticky_slots, record_slot_addresses},

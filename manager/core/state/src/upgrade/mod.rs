@@ -23,7 +23,6 @@ mod backups;
 pub mod causes;
 mod compose;
 mod restores;
-mod rollbacks;
 mod stack_sources;
 
 pub use backups::unmeasured_usage;
@@ -63,7 +62,7 @@ pub(crate) fn convert_object(object: &mut Object) {
     if let Object::AuditRecord(record) = object {
         audit_groups::convert(record);
     }
-    rollbacks::convert(object);
+    causes::add_rollback_targets(object);
     if let Some(converted) = causes::convert(object) {
         *object = converted;
     }

@@ -6,12 +6,12 @@
 //! an update without a canary.
 
 use super::{
-    policy::failure_action,
     sidecar_crashes::find_sidecar_crash,
     verdict::{early_exit_reason, overdue_reason},
 };
 use crate::{
     canary::{canary_count, canary_policy, roll_back_canary},
+    failure_policy::failure_action,
     orchestrator::{
         replacement::{settings::UpdateSettings, stop_cause::StopCause},
         service_pass::ServicePass,

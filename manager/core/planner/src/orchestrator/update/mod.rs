@@ -9,7 +9,6 @@
 pub(super) mod canary;
 mod dependencies;
 mod late_tasks;
-pub(super) mod policy;
 pub(super) mod progress;
 mod sidecar_crashes;
 pub(super) mod verdict;

@@ -3,12 +3,12 @@
 use super::{
     dependencies::missing_dependencies,
     late_tasks::{is_late_task, is_unhealthy},
-    policy::{failure_action, named_failure_action},
     sidecar_crashes::find_sidecar_crash,
 };
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
+    failure_policy::{failure_action, named_failure_action},
     orchestrator::{
         causes::outdated::remaining_work,
         eligibility::is_excluded,

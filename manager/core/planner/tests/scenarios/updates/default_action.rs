@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{sidecars::sidecar_of, world::label};
-use swarm_planner::{orchestrator::failure_action, pending_rollbacks::list_rollback_users};
+use swarm_planner::{failure_policy::failure_action, pending_rollbacks::list_rollback_users};
 use swarm_types::{
     claims::DISPOSABLE_LABEL, members::QUORUM_LABEL, sidecar::SIDECAR_VOLUMES_LABEL,
     volumes::STICKY_LABEL,

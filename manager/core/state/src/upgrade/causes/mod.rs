@@ -6,11 +6,13 @@
 
 mod backups;
 mod nodes;
+mod rollbacks;
 mod tasks;
 mod updates;
 
 pub use backups::derive_backup_fault;
 pub use nodes::derive_node_causes;
+pub(super) use rollbacks::add_rollback_targets;
 pub use tasks::derive_task_cause;
 
 use crate::Object;

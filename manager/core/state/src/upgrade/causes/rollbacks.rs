@@ -5,7 +5,7 @@ use crate::Object;
 use std::sync::Arc;
 use swarm_types::deploy::Revision;
 
-pub(super) fn convert(object: &mut Object) {
+pub(crate) fn add_rollback_targets(object: &mut Object) {
     match object {
         Object::Service(service) if service.revision.restores.is_none() => {
             if let Some(number) = parse_target(&service.revision.description) {

@@ -6,14 +6,13 @@
 //! of processes and stays off the managers. It gets no memory limit, because the database may
 //! already use more.
 
-use super::{
-    Admission,
-    completion::{
-        DEFAULT_MEMORY_BYTES, insert_built_in_limits, insert_constraints, missing_constraints,
-    },
-};
 use crate::{
-    View, scaled_spec,
+    View,
+    admission::{
+        Admission, DEFAULT_MEMORY_BYTES, insert_built_in_limits, insert_constraints,
+        missing_constraints,
+    },
+    scaled_spec,
     user_data::{check_within_grants, has_user_data},
 };
 use std::sync::Arc;

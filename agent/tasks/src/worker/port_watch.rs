@@ -1,0 +1,27 @@
+//! Holds the stream of a task's listening sockets, for `actor/ports.rs`.
+
+use crate::executor::ListeningSockets;
+use futures_util::{StreamExt as _, stream::BoxStream};
+use std::sync::Arc;
+use swarm_types::readiness::PortRule;
+
+/// What the actor remembers of the process that it has last judged.
+pub(super) struct PortWatch {
+    pub(super) pid: i64,
+    pub(super) assigned: Arc<PortRule>,
+    /// The assigned rule, or none for a task that keeps its verdict.
+    pub(super) applied: Arc<PortRule>,
+    /// `None` once the task listens as it should.
+    pub(super) reads: Option<BoxStream<'static, ListeningSockets>>,
+}
+
+impl PortWatch {
+    /// Returns `None` if the sockets cannot be read. It never returns without a reason to read
+    /// them, and is cancel-safe.
+    pub(super) async fn read_next(watch: &mut Option<Self>) -> Option<ListeningSockets> {
+        match watch.as_mut().and_then(|watch| watch.reads.as_mut()) {
+            Some(reads) => reads.next().await,
+            None => std::future::pending().await,
+        }
+    }
+}
