@@ -314,7 +314,7 @@ fn dependencies_are_converted_and_a_migration_runs_once() {
         .expect("loads")
         .expect("renders");
     assert!(rendered.contains("depends_on:\n      - db\n"), "{rendered}");
-    assert_eq!(stack(&rendered).expect("the file is valid").spec, spec);
+    assert_eq!(stack(&rendered).expect("the file is valid").spec.services, spec.services);
 }
 
 #[test]

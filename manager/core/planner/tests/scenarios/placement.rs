@@ -1,5 +1,6 @@
 //! Tests the scheduler's filters, ranking and spread preferences.
 
+use crate::updates::pausing;
 use crate::world::{GIB, World, constrain, host_port, reserve_memory, restart};
 use std::time::Duration;
 use swarm_types::*;
@@ -406,7 +407,7 @@ fn an_update_fails_for_the_architecture_only_if_no_node_fits() {
     for (availability, expected) in
         [(Availability::Active, "completed"), (Availability::Pause, "wrong architecture")]
     {
-        let mut world = mixed_world().service("web", 4).settled();
+        let mut world = mixed_world().service_with("web", 4, pausing(|_| {})).settled();
         world.availability("n4", availability);
         world.image("web", "web:latest");
         assert!(run_without_arm_build(&mut world) > 0);
