@@ -1314,28 +1314,6 @@ paths:
       summary: List the revisions of a service
       x-right: read
       x-served-by: manager
-  "/swarm/services/{id}/obstacles":
-    get:
-      description: Serves each command that waits for a service.
-      operationId: inspectObstacles
-      parameters:
-      - in: path
-        name: id
-        required: true
-        schema:
-          type: string
-      responses:
-        "200":
-          content:
-            application/json:
-              schema:
-                $ref: "#/components/schemas/ServiceObstacles"
-          description: Success.
-        default:
-          $ref: "#/components/responses/Error"
-      summary: List what keeps a service from working
-      x-right: read
-      x-served-by: manager
   "/swarm/services/{id}/plan":
     post:
       description: It takes the request of Docker's `POST /services/{id}/update`, fails as that would, and stores nothing.
@@ -1376,6 +1354,46 @@ paths:
           $ref: "#/components/responses/Error"
       summary: Show what an update of a service would change
       x-right: scale
+      x-served-by: manager
+  "/swarm/services/{id}/progress":
+    get:
+      description: Serves each command that waits for a service. The phase is `updating` while the verdict is open.
+      operationId: inspectProgress
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      - description: The `Since` of the previous response. Earlier failures do not count.
+        in: query
+        name: since
+        required: false
+        schema:
+          type: string
+      - description: During a canary, judges its tasks in place of the replicas.
+        in: query
+        name: canary
+        required: false
+        schema:
+          type: boolean
+      - description: Judges only these slots, such as `1,3`, whatever their spec.
+        in: query
+        name: slots
+        required: false
+        schema:
+          type: string
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ServiceProgress"
+          description: Success.
+        default:
+          $ref: "#/components/responses/Error"
+      summary: Say whether the last change of a service has worked
+      x-right: read
       x-served-by: manager
   "/swarm/services/{id}/promote":
     post:
@@ -1429,7 +1447,7 @@ paths:
         required: true
         schema:
           type: string
-      - description: The default is the last other revision that succeeded.
+      - description: The default is the last other revision that succeeded, and that no rollback has left. After a rollback it is the same revision again.
         in: query
         name: to
         required: false
@@ -1452,6 +1470,28 @@ paths:
           $ref: "#/components/responses/Error"
       summary: Return a service to a revision
       x-right: deploy
+      x-served-by: manager
+  "/swarm/services/{id}/rollback-target":
+    get:
+      description: A service without a target gets status 400.
+      operationId: inspectRollbackTarget
+      parameters:
+      - in: path
+        name: id
+        required: true
+        schema:
+          type: string
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/ServiceRollback"
+          description: Success.
+        default:
+          $ref: "#/components/responses/Error"
+      summary: Say what `swarm service rollback` does if it names no revision
+      x-right: read
       x-served-by: manager
   "/swarm/services/{id}/run":
     post:
@@ -2164,7 +2204,7 @@ paths:
         required: true
         schema:
           type: string
-      - description: The default is the last good revision before the current state.
+      - description: The default is the last good revision before the current state that no rollback has left. After a rollback it is the same revision again.
         in: query
         name: to
         required: false
@@ -4078,20 +4118,6 @@ components:
           - token
           type: string
       type: object
-    DeadSlot:
-      description: A slot that gets no further task until its service changes.
-      properties:
-        IsCanary:
-          type: boolean
-        LastTask:
-          type: string
-        Service:
-          type: string
-      required:
-      - Service
-      - LastTask
-      - IsCanary
-      type: object
     DefaultLimits:
       description: The limits of a task whose service sets none. `null` stands for the built-in default.
       properties:
@@ -4175,10 +4201,21 @@ components:
           items:
             $ref: "#/components/schemas/ObjectChange"
           type: array
+        Notes:
+          description: What becomes true with this deployment. It needs no action.
+          items:
+            type: string
+          type: array
         Number:
           description: The `Deployment::number`.
           minimum: 0
           type: integer
+        Restores:
+          description: The revision to which a rollback returns.
+          minimum: 0
+          type:
+          - integer
+          - "null"
         Warnings:
           items:
             type: string
@@ -4186,6 +4223,7 @@ components:
       required:
       - Number
       - Changes
+      - Notes
       - Warnings
       type: object
     Deployment:
@@ -5046,6 +5084,7 @@ components:
           - restoring
           - awaits former node
           - awaits new node
+          - unused
           - dispensable
           - blocked
           type: string
@@ -5562,6 +5601,11 @@ components:
           - $ref: "#/components/schemas/Reference"
           - type: "null"
           description: "`null` for the whole cluster."
+        Repair:
+          anyOf:
+          - $ref: "#/components/schemas/Repair"
+          - type: "null"
+          description: "`null` if the repair is work outside of the API, or if the client may not take it."
         Severity:
           enum:
           - ok
@@ -5572,9 +5616,6 @@ components:
           description: The start, as far as the state records it, which it does for every alert. Otherwise the time at which this manager first listed the problem.
           format: date-time
           type: string
-        SuggestsRollback:
-          description: Whether a rollback of the service is a likely fix.
-          type: boolean
         TaskID:
           description: The task whose log explains the problem.
           type:
@@ -5594,7 +5635,7 @@ components:
       - Advice
       - Object
       - TaskID
-      - SuggestsRollback
+      - Repair
       type: object
     ProjectFile:
       properties:
@@ -5795,6 +5836,33 @@ components:
       - Files
       - Obstacle
       type: object
+    Repair:
+      properties:
+        Action:
+          $ref: "#/components/schemas/RepairAction"
+        Name:
+          description: The name of the stack or the service.
+          type: string
+        Revision:
+          description: The target of a rollback.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+      required:
+      - Action
+      - Name
+      - Revision
+      type: object
+    RepairAction:
+      enum:
+      - roll-back-stack
+      - edit-stack
+      - roll-back-service
+      - restart-service
+      - run-job
+      - remove-service
+      type: string
     RestoredState:
       description: The state from which `swarm restore URL` has started a swarm.
       properties:
@@ -5834,6 +5902,12 @@ components:
           - rolled back
           - superseded
           type: string
+        Restores:
+          description: The revision to which this one has returned, if it is a rollback.
+          minimum: 0
+          type:
+          - integer
+          - "null"
       required:
       - Number
       - CreatedAt
@@ -6210,6 +6284,9 @@ components:
       type: object
     ServiceDetail:
       properties:
+        CanRollBack:
+          description: Whether a rollback that names no revision has something to do.
+          type: boolean
         Canary:
           anyOf:
           - $ref: "#/components/schemas/CanaryStatus"
@@ -6244,8 +6321,6 @@ components:
           items:
             type: string
           type: array
-        HasPreviousSpec:
-          type: boolean
         Health:
           $ref: "#/components/schemas/Health"
         HostOptions:
@@ -6355,7 +6430,7 @@ components:
       - Usage
       - UpdatedAt
       - UpdatedBy
-      - HasPreviousSpec
+      - CanRollBack
       - Canary
       - Schedule
       - Primary
@@ -6374,50 +6449,33 @@ components:
       - Secrets
       - Configs
       type: object
-    ServiceObstacles:
-      properties:
-        DeadSlots:
-          description: For a sidecar, this includes the slots of its primary.
-          items:
-            $ref: "#/components/schemas/DeadSlot"
-          type: array
-        Dependencies:
-          description: The direct and indirect dependencies without a working task.
-          items:
-            $ref: "#/components/schemas/UnmetDependency"
-          type: array
-        HeldStop:
-          description: Why a member does not stop yet.
-          type:
-          - string
-          - "null"
-        MayExit:
-          description: Whether a task of the current spec may exit with 0.
-          type:
-          - boolean
-          - "null"
-        RejectedPayloads:
-          description: The ids of the secrets and configs whose current version a rollback has rejected.
-          items:
-            type: string
-          type: array
-        TaskApartFromData:
-          description: A pending task whose constraints exclude the node of its data. Its error has the advice.
-          type:
-          - string
-          - "null"
-        UnhealthyTasks:
-          description: The kept tasks whose health check has failed for a minute since the service last changed.
-          items:
-            type: string
-          type: array
-      required:
-      - DeadSlots
-      - Dependencies
-      - RejectedPayloads
-      type: object
     ServiceProgress:
+      description: The managers compute it, and clients only show it.
       properties:
+        Cause:
+          description: What the service waits for, or why it has failed.
+          enum:
+          - starting
+          - verifying
+          - stopping
+          - held stop
+          - not listening
+          - port taken
+          - no node
+          - apart from data
+          - blocked
+          - crashing
+          - not restarted
+          - unhealthy
+          - reload failed
+          - no primary
+          - update paused
+          - sidecar
+          - dependency
+          - null
+          type:
+          - string
+          - "null"
         Desired:
           minimum: 0
           type: integer
@@ -6430,11 +6488,8 @@ components:
           type:
           - string
           - "null"
-        IsApartFromData:
-          description: Whether the constraints exclude the node of a task's data, so that it waits for a move.
-          type: boolean
         Message:
-          description: Says what the service waits for, or why it failed.
+          description: Says the cause in words.
           type: string
         Name:
           type: string
@@ -6450,9 +6505,23 @@ components:
           - skipped
           type: string
         Ready:
-          description: The running tasks of the new spec, or the completed tasks of a job.
+          description: The ready tasks of the new spec, or the completed tasks of a job.
           minimum: 0
           type: integer
+        RejectedPayloads:
+          description: The ids of the secrets and configs whose current version a rollback has rejected.
+          items:
+            type: string
+          type: array
+        Repair:
+          description: A sentence that says how to repair a failure.
+          type: string
+        Since:
+          description: Earlier failures do not count. A client that waits repeats this time in its next request.
+          format: date-time
+          type:
+          - string
+          - "null"
       required:
       - Name
       - ID
@@ -6461,6 +6530,33 @@ components:
       - Desired
       - Message
       - FailedTask
+      type: object
+    ServiceRollback:
+      description: What `swarm service rollback` does if it names no revision.
+      properties:
+        Method:
+          enum:
+          - previous
+          - restore
+          - resume
+          - stay
+          type: string
+        Replicas:
+          description: The number of replicas, if the rollback changes it.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        Revision:
+          description: "`null` for a previous spec that the history lacks."
+          minimum: 0
+          type:
+          - integer
+          - "null"
+      required:
+      - Method
+      - Revision
+      - Replicas
       type: object
     ServiceRow:
       properties:
@@ -7053,6 +7149,11 @@ components:
             type: string
           description: The pinned image by the name of a service.
           type: object
+        Notes:
+          description: What becomes true with this deployment, such as the node of a bind. It needs no action.
+          items:
+            type: string
+          type: array
         Warnings:
           description: Includes the tasks that would fit on no node.
           items:
@@ -7063,6 +7164,7 @@ components:
       - Changes
       - Images
       - Errors
+      - Notes
       - Warnings
       type: object
     StackPolicy:
@@ -7275,6 +7377,12 @@ components:
             description: Docker's `SecretSpec` or `ConfigSpec`.
             type: object
           type: array
+        DisabledServices:
+          description: The full names of the services that the file has in profiles that are off. A prune keeps them.
+          items:
+            type: string
+          type: array
+          uniqueItems: true
         Networks:
           items:
             description: The body of Docker's `POST /networks/create`.
@@ -7855,18 +7963,6 @@ components:
       - HasContainer
       - Usage
       type: object
-    UnmetDependency:
-      properties:
-        IsStarting:
-          description: Whether the dependency may still start without an operator.
-          type: boolean
-        Message:
-          description: Names both services, and gives advice.
-          type: string
-      required:
-      - Message
-      - IsStarting
-      type: object
     UpdateProgress:
       properties:
         Done:
@@ -8215,6 +8311,9 @@ components:
           type: integer
         Sticky:
           description: Whether the slot waits for that node. Otherwise it may start elsewhere, without its data.
+          type: boolean
+        Unchecked:
+          description: Whether the use counts only because the node has yet to report if the copy has files. Only the list for one node says so.
           type: boolean
         Volume:
           description: A name, or the path of a bind.

@@ -92,7 +92,7 @@ pub fn inspect_canary(id: &str) -> String {
 pub fn inspect_deployment(id: &str) -> String {
     format!("/swarm/stacks/{}/deployment", percent_encode(id))
 }
-/// `GET`: List what keeps a service from working.
+/// `GET`: Say whether the last change of a service has worked.
 pub fn inspect_progress(id: &str) -> String {
     format!("/swarm/services/{}/progress", percent_encode(id))
 }

@@ -131,6 +131,7 @@ const EXPECTATIONS: &str = "
     GET /distribution/{name}/json deployer 503 503
     GET /services viewer 200 200
     GET /services/{id} viewer 200 404
+    GET /swarm/services/{id}/rollback-target viewer 400 404
     GET /services/{id}/logs operator 200 404
     POST /services/create deployer 201 403
     POST /services/{id}/update operator 200 404
@@ -141,7 +142,6 @@ const EXPECTATIONS: &str = "
     POST /swarm/services/{id}/resume operator 400 404
     GET /swarm/services/{id}/history viewer 200 404
     GET /swarm/services/{id}/diff viewer 400 404
-    GET /swarm/services/{id}/rollback-target viewer 400 404
     POST /swarm/services/{id}/rollback deployer 400 404
     GET /swarm/services/{id}/autoscale viewer 200 404
     GET /swarm/services/{id}/canary viewer 200 404

@@ -139,7 +139,9 @@ async fn only_its_own_grant_lets_a_deployer_create_change_enter_or_restore_a_pri
 
 #[tokio::test]
 async fn a_key_applies_once_it_is_allowed_and_the_plan_says_so() {
-    const FILE: &str = "services: {a: {image: a, privileged: true, shm_size: 1g}}";
+    // An update that may roll back would keep the access until its end.
+    const FILE: &str = "services: {a: {image: a, privileged: true, shm_size: 1g,
+        deploy: {update_config: {failure_action: pause}}}}";
     let (world, deployer) = shop().await;
     let ignored = async || {
         let text = allowed(

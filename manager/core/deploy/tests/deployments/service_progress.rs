@@ -28,7 +28,6 @@ fn a_new_service_is_done_only_if_it_serves() {
         ("web=1 nowhere", "failed 0/1, no node", 600..620),
         ("web=1 global nowhere", "failed 0/0, no node", 600..620),
         ("web=1 global-job nowhere", "failed 0/1, no node", 600..620),
-        ("web=1; log=bad beside:web", "failed 1/1, sidecar", 10..40),
     ] {
         let mut world = World::new();
         world.update(file);
@@ -310,14 +309,16 @@ fn an_exit_after_docker_stop_fails_although_the_program_may_exit() {
 }
 
 #[test]
-fn a_sidecar_that_works_or_has_no_primary_task_fails_nothing() {
-    for (file, expected) in
-        [("web=1; log=1 beside:web", "done 1/1"), ("web=1 x0; log=bad beside:web", "done 0/0")]
-    {
+fn only_a_broken_sidecar_beside_a_task_fails_its_primary() {
+    for (file, expected) in [
+        ("shop_web=1; shop_log=1 beside:web", "done 1/1"),
+        ("shop_web=1; shop_log=bad beside:web", "failed 1/1, sidecar"),
+        ("shop_web=1 x0; shop_log=bad beside:web", "done 0/0"),
+    ] {
         let mut world = World::new();
         world.update(file);
 
-        let progress = world.await_verdict("web");
+        let progress = world.await_verdict("shop_web");
 
         assert_eq!(describe(&progress), expected, "{file}");
     }

@@ -259,7 +259,7 @@ fn a_tie_follows_a_volume_and_prevents_no_move() {
 
     assert_eq!([first.nodes, again.nodes, before_move.nodes], [[3], [3], [0]]);
     assert!(first.notes.contains("its volumes move only after"), "{}", first.notes);
-    assert_eq!(again.notes, "");
+    assert!(!again.notes.contains("its volumes move only after"), "{}", again.notes);
     assert!(before_move.errors.is_empty() && before_move.notes.contains("no single node"));
 }
 
