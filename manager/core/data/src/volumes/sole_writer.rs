@@ -7,7 +7,10 @@ use super::{
     mounts::{accepts_loss, spec_claims, written},
     records::{VolumeRecords, is_of_stack},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use swarm_state::{Change, CopyState, Object, Service, State, Volume, VolumeCopy};
 use swarm_types::{
     ServiceId, ServiceSpec, UpdateOrder,
@@ -208,24 +211,7 @@ impl WriterCheck<'_> {
 
     /// Returns `None` if the data is empty, or if several replicas have written it.
     fn find_copy_of_one_replica<'v>(&self, volume: &'v Volume) -> Option<&'v VolumeCopy> {
-        let listed = Vec::from_iter(volume.homes().flat_map(|(_, copy)| &copy.slots));
-        let is_listed = listed.iter().any(|(service, _)| **service == self.owner.name);
-
-        let users = self.records.users.of(&volume.name);
-        let has_written = |service: &str| {
-            if service == self.owner.name {
-                true
-            } else if self.is_former_user(&volume.name, service) {
-                // It may have been a reader, so it counts only for a service that takes its place.
-                !is_listed
-            } else {
-                users.iter().any(|user| user.is_writer && user.spec.name == service)
-            }
-        };
-
-        let of_writers = listed.iter().filter(|(service, _)| has_written(service));
-        let slots = BTreeSet::from_iter(of_writers.flat_map(|(_, slots)| *slots));
-        if slots.len() != 1 {
+        if !self.has_one_writing_slot(volume) {
             return None;
         }
 
@@ -234,6 +220,46 @@ impl WriterCheck<'_> {
             let has_slot = copy.slots.values().any(|slots| !slots.is_empty());
             has_files && has_slot && is_of_stack(volume, copy.slots.keys(), self.owner)
         })
+    }
+
+    /// The record lists the slots of readers too. For example, a file renames `db` and drops `web`,
+    /// whose three replicas have only read the data.
+    fn has_one_writing_slot(&self, volume: &Volume) -> bool {
+        let name = volume.name.as_str();
+        let mut slots_by_service = BTreeMap::<&str, BTreeSet<u64>>::new();
+        for (service, slots) in volume.homes().flat_map(|(_, copy)| &copy.slots) {
+            slots_by_service.entry(service.as_str()).or_default().extend(slots);
+        }
+
+        let users = self.records.users.of(name);
+        let mut writing_slots = BTreeSet::<u64>::new();
+        let mut has_lone_candidate = false;
+        for (service, slots) in slots_by_service {
+            let is_own = service == self.owner.name;
+            let is_writer = if is_own {
+                !self.was_reader(name)
+            } else {
+                users.iter().any(|user| user.is_writer && user.spec.name == service)
+                    && !self.is_former_user(name, service)
+            };
+
+            if is_writer {
+                writing_slots.extend(slots);
+            } else if is_own || self.is_former_user(name, service) {
+                // An earlier spec of that service may have written the data.
+                has_lone_candidate |= slots.len() == 1;
+            }
+        }
+
+        if writing_slots.is_empty() { has_lone_candidate } else { writing_slots.len() == 1 }
+    }
+
+    /// Whether the stored service mounts the data, and only read-only.
+    fn was_reader(&self, name: &str) -> bool {
+        let Some(stored) = self.stored else { return false };
+
+        let mut claims = spec_claims(&stored.current.spec, Some(stored.id), 1);
+        claims.any(|(claimed, _)| claimed == name) && !self.had_mount(name)
     }
 
     /// Whether the service is new on the copy, and another one has given up its slot there.

@@ -227,13 +227,13 @@ fn the_label_also_frees_a_volume_that_an_adoption_has_pinned() {
     assert_eq!(location(&mut world, "db.1"), "n1");
 }
 
+fn read_only(spec: &mut ServiceSpec) {
+    mount("data")(spec);
+    spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = true;
+}
+
 #[test]
 fn neither_a_reader_nor_a_helper_lifts_the_refusal_of_more_replicas() {
-    let read_only = |spec: &mut ServiceSpec| {
-        mount("data")(spec);
-        spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = true;
-    };
-
     let world =
         filled().service_with("web", 2, read_only).service_with("dump", 1, mount("data")).settled();
 
@@ -347,4 +347,39 @@ fn a_mount_that_passes_to_another_service_keeps_its_one_replica() {
     world.settle();
 
     assert!(check_sole_writers(&world.state, None, &spec).is_err());
+}
+
+#[test]
+fn a_rename_adds_no_replicas_after_a_prune_of_the_writer_and_its_readers() {
+    for pruned in [&["db"][..], &["db", "web"]] {
+        let mut world =
+            filled_stack().service_with("web", 3, both(read_only, join_stack)).settled();
+        let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+        spec.name = "database".into();
+
+        for name in pruned {
+            world.remove(name);
+        }
+        world.settle();
+        world.commit(Actor::Planner, release_unused_copies(&world.state));
+
+        assert_eq!(check_sole_writers(&world.state, None, &spec), Ok(()));
+        replicas(4)(&mut spec);
+        assert!(check_sole_writers(&world.state, None, &spec).is_err(), "{pruned:?}");
+    }
+}
+
+#[test]
+fn the_replicas_of_a_reader_do_not_become_writers_without_a_label() {
+    let mut world = filled().service_with("web", 3, read_only).settled();
+    let web = Arc::clone(world.state.service_named("web").expect("it exists"));
+    let mut spec = ServiceSpec::clone(&web.current.spec);
+    spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = false;
+    let check = |world: &World| check_sole_writers(&world.state, Some(&*web), &spec);
+    assert!(check(&world).unwrap_err().to_string().contains("another service"));
+
+    world.remove("db");
+    world.settle();
+
+    assert!(check(&world).unwrap_err().to_string().contains("more than one replica"));
 }
