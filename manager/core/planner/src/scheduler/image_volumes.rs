@@ -178,7 +178,7 @@ fn has_last_task_used_volume(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) 
 }
 
 /// Whether an earlier task of the slot stops only after the start of this one, as with start-first.
-pub(super) fn starts_beside_predecessor(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
+fn starts_beside_predecessor(pass: &PlanningPass<'_>, key: SlotKey, new: &Task) -> bool {
     let Some(service) = new.service_id else { return false };
 
     let keeps_running = |task: &Arc<Task>| {

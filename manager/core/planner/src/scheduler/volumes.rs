@@ -4,7 +4,6 @@ use super::{
     ASSIGNED, Group, NodeSource, assign, failing_nodes,
     filters::{FilterFailures, PlacementRequest},
     full_disk::is_slot_down,
-    image_volumes::starts_beside_predecessor,
     keep_pending,
     rank::NodeChoice,
     wait_reason::WaitReason,
@@ -24,7 +23,7 @@ use swarm_data::volumes::{
     records::VolumeRecords,
 };
 use swarm_specs::{
-    predicates::{is_desired, is_on_node, is_ready, may_become_ready, starts_first},
+    predicates::{is_desired, is_on_node, is_ready, may_become_ready},
     project_node::find_project_node,
     template::Templates,
 };
@@ -122,11 +121,11 @@ fn settle_binding(
         binding => binding,
     };
 
-    // The task would leave an empty copy that its predecessor may still fill.
+    // The task would leave an empty copy that its predecessor may still fill. Nothing tells a Redis
+    // from a web server before that stop, so start-first waits too.
     if let Binding::New { .. } = binding
         && task.node_id.is_none()
         && let Some((node, volume)) = pass.volumes.find_unsettled_copy(task)
-        && !must_start_before_stop(pass, task)
         && request.check(node, pass.loads).is_err()
     {
         let host = pass.state.hostname(node);
@@ -151,14 +150,6 @@ fn settle_binding(
     }
 
     binding
-}
-
-/// Whether the update policy lets the predecessor serve until this task runs. Nothing tells before
-/// that stop whether it will write a first file.
-fn must_start_before_stop(pass: &PlanningPass<'_>, task: &Task) -> bool {
-    let service = task.service_id.and_then(|id| pass.state.service(id));
-    service.is_some_and(|service| starts_first(service))
-        && starts_beside_predecessor(pass, SlotKey::of(task), task)
 }
 
 /// Whether the task fits on the node only after the stop of its predecessor, as in each update with

@@ -90,8 +90,7 @@ impl SlotRequest<'_, '_> {
 
 impl VolumeRecords<'_> {
     /// Returns the copy that is empty so far, and that the previous task of the slot may still fill.
-    /// Until its node has reported that, `task` may start on no other node. The caller exempts a
-    /// task whose predecessor stops only after its start.
+    /// Until its node has reported that, `task` may start on no other node.
     pub fn find_unsettled_copy(&self, task: &Task) -> Option<(NodeId, String)> {
         let owner = owner_of(self.state, task.service_id?)?;
         let slot = lasting_slot(task)?;

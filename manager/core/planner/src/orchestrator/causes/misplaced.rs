@@ -39,11 +39,15 @@ pub(super) fn find(pass: &mut ServicePass<'_, '_>) -> Vec<Replacement> {
             continue;
         }
 
+        // The stop may write a first file, which the successor must not leave behind.
+        let may_fill_volume = pass.planning.volumes.find_unsettled_copy(&task).is_some();
+        let start_first = UpdateSettings::for_move(pass.planning.state, &service).start_first;
+
         replacements.push(Replacement {
             key,
             urgency: Urgency::Optional,
             parallelism: UpdateSettings::of(&service).parallelism,
-            start_first: UpdateSettings::for_move(pass.planning.state, &service).start_first,
+            start_first: start_first && !may_fill_volume,
             on_failure: OnFailure::KeepOld(None),
         });
     }

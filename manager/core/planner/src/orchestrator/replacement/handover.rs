@@ -101,8 +101,8 @@ fn awaits_former_writer(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
 }
 
 /// Turns a start-first replacement into a handover if the new task fits only in the place of the
-/// old one, which would otherwise wait for it forever. A task of the service that is being stopped
-/// may still free another place.
+/// old one, or needs the report that follows its stop. The old one would otherwise wait for it
+/// forever. A task of the service that is being stopped may still free another place.
 pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     let tasks = pass.tasks(key);
     let is_blocked = |t: &&Arc<Task>| {
@@ -114,7 +114,9 @@ pub(crate) fn stop_first_if_blocked(pass: &mut ServicePass<'_, '_>, key: SlotKey
         return;
     };
 
-    if !fits_in_place_of(pass, new, old) || fits_anywhere(pass, new) {
+    let needs_stop = awaits_last_report(pass, new)
+        || (fits_in_place_of(pass, new, old) && !fits_anywhere(pass, new));
+    if !needs_stop {
         return;
     }
     let rivals = if pass.is_global { [key].into() } else { pass.all_slots() };
@@ -159,10 +161,7 @@ fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task
         return false;
     }
 
-    // The successor gets another node only after the stop has left the volume empty.
-    let awaits_last_report =
-        is_unschedulable(task) && pass.planning.volumes.find_unsettled_copy(task).is_some();
-    if awaits_last_report && fits_anywhere(pass, task) {
+    if awaits_last_report(pass, task) {
         return true;
     }
 
@@ -170,6 +169,13 @@ fn is_ready_for_handover(pass: &mut ServicePass<'_, '_>, task: &Task, old: &Task
         && pass.planning.swappable.contains(&task.id)
         && has_volumes_at(pass, task, old);
     fits_after_swap || fits_in_place_of(pass, task, old)
+}
+
+/// Whether `task` gets another node once the stop of its predecessor has left the volume empty.
+fn awaits_last_report(pass: &ServicePass<'_, '_>, task: &Task) -> bool {
+    is_unschedulable(task)
+        && pass.planning.volumes.find_unsettled_copy(task).is_some()
+        && fits_anywhere(pass, task)
 }
 
 /// Whether a slot that is deliberately down has an unschedulable task that fits on the node of

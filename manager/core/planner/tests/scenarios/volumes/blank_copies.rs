@@ -3,7 +3,10 @@
 use super::*;
 use swarm_data::{backups::FormerHosts, volumes::withdraw_blank_reports};
 use swarm_planner::restored_nodes::plan_restored_nodes;
-use swarm_types::claims::{CopyCondition, CopyReport};
+use swarm_types::{
+    claims::{CopyCondition, CopyReport, DISPOSABLE_LABEL},
+    placement::WITH_LABEL,
+};
 
 fn report(world: &mut World, condition: CopyCondition, is_blank: bool) {
     let node = world.node_id("n1");
@@ -110,8 +113,23 @@ fn overlapping_server(edit: impl FnOnce(&mut ServiceSpec)) -> World {
 }
 
 #[test]
-fn start_first_leaves_a_blank_copy_without_a_gap() {
+fn start_first_keeps_its_order_on_the_node_of_a_blank_copy() {
     let mut world = overlapping_server(|_| {});
+    let old = world.newest("db.1");
+
+    world.image("db", "image:2");
+    world.step();
+
+    assert_ne!(world.newest("db.1").id, old.id);
+    assert_eq!(world.newest("db.1").node_id, Some(world.node_id("n1")));
+    assert_eq!(world.state.task(old.id).map(|task| task.desired_state), Some(TaskState::Running));
+}
+
+#[test]
+fn start_first_leaves_a_disposable_volume_without_a_gap() {
+    let mut world = overlapping_server(|_| {});
+    world.update("db", label(DISPOSABLE_LABEL, "/data"));
+    world.settle();
     let old = world.newest("db.1");
 
     world.drain("n1");
@@ -122,20 +140,31 @@ fn start_first_leaves_a_blank_copy_without_a_gap() {
 }
 
 #[test]
-fn start_first_awaits_the_last_report_if_the_old_task_stops_first_anyway() {
-    for (condition, is_blank, expected) in [
-        (CopyCondition::Empty, true, "n2"),
-        (CopyCondition::Present, false, "volume data is on node n1, which"),
-    ] {
-        let mut world = overlapping_server(constrain(&["node.labels.zone==a"]));
-        world.label("n1", "zone", "b");
-        world.settle_for(10);
-        assert_waits(&mut world, "db.1", "volume data is on node n1, where the previous task");
+fn start_first_leaves_a_blank_copy_only_if_the_stop_has_written_nothing() {
+    let causes: [fn(&mut World); 4] = [
+        |world| world.drain("n1"),
+        |world| world.label("n1", "zone", "b"),
+        |world| world.update("db", constrain(&["node.hostname==n2"])),
+        |world| world.update("db", label(WITH_LABEL, "cache")),
+    ];
+    for cause in causes {
+        for (condition, is_blank, expected) in [
+            (CopyCondition::Empty, true, "n2"),
+            (CopyCondition::Present, false, "volume data is on node n1"),
+        ] {
+            let mut world = overlapping_server(constrain(&["node.labels.zone==a"]))
+                .service_with("cache", 1, constrain(&["node.hostname==n2"]))
+                .settled();
+            cause(&mut world);
+            world.settle_for(10);
+            assert_waits(&mut world, "db.1", "volume data is on node n1, where the previous task");
+            assert_eq!(world.running("db"), 0);
 
-        report(&mut world, condition, is_blank);
-        world.settle_for(10);
+            report(&mut world, condition, is_blank);
+            world.settle_for(10);
 
-        assert!(location(&mut world, "db.1").starts_with(expected), "{condition:?}");
+            assert!(location(&mut world, "db.1").starts_with(expected), "{condition:?}");
+        }
     }
 }
 
