@@ -10,7 +10,10 @@ pub(crate) mod schedules;
 pub(crate) mod taken_ports;
 pub(crate) mod tasks;
 
-use crate::{Context, networks, volumes::project_survey::check_new_writers};
+use crate::{
+    Context, networks,
+    volumes::{first_reports::await_first_reports, project_survey::check_new_writers},
+};
 use adopted_mounts::reverted_mount_warnings;
 use detected_port::check_detected_port;
 use http::StatusCode;
@@ -102,6 +105,7 @@ struct CreateResponse {
 
 pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult {
     let creation = CreateService::decode(request)?.complete().validate(request)?;
+    await_first_reports(context, request, &[creation.sent_spec()]).await;
     check_new_ports(context, request, &creation, creation.sent_spec()).await?;
 
     let (id, warning) = admit_valid(&context.committer, request, creation).await?;
@@ -118,6 +122,7 @@ pub(crate) struct UpdateResponse {
 
 pub(crate) async fn update(context: &Context, request: &ApiRequest) -> ApiResult {
     let update = UpdateService::decode(request)?.complete().validate(request)?;
+    await_first_reports(context, request, update.sent_spec().as_slice()).await;
     check_detected_port(context, request, &update).await?;
     check_other_writers(context, request, &update).await?;
     // An urgent rollback must not wait for one host.

@@ -4,7 +4,10 @@
 use super::plan::{
     ProjectFacts, check_base, describe_base, dry_run, name_services, placement_warnings,
 };
-use crate::{Context, volumes::project_survey::check_new_writers};
+use crate::{
+    Context,
+    volumes::{first_reports::await_first_reports, project_survey::check_new_writers},
+};
 use http::StatusCode;
 use std::collections::BTreeMap;
 use swarm_access::View;
@@ -45,6 +48,9 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
     let body: DeployRequest = request.json()?;
     let name = &request.target;
     let services = &body.stack.services;
+
+    let specs = Vec::from_iter(services.iter().map(|service| &service.spec));
+    await_first_reports(context, request, &specs).await;
 
     let was_project =
         || services.iter().any(|service| concerns_project(&context.store.state(), &service.spec));

@@ -2,6 +2,7 @@
 //! cluster.
 
 pub(crate) mod copies;
+pub(crate) mod first_reports;
 pub(crate) mod list;
 pub(crate) mod project_survey;
 pub(crate) mod records;

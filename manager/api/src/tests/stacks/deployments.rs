@@ -3,6 +3,7 @@
 
 mod bound_ports;
 mod compose_flag;
+mod first_reports;
 mod renames;
 mod user_data;
 

@@ -4,7 +4,8 @@
 //! task of that slot waits for n1, because it would start with an empty volume on any other node.
 //!
 //! `mount_plan` says which copies a slot waits for, and `contents` whether a copy has files.
-//! `sole_writer` refuses a spec that adds a writer to the data of one replica.
+//! `sole_writer` refuses a spec that adds a writer to the data of one replica, and
+//! `awaited_report` says when a node is about to lift that refusal.
 //!
 //! `mounts` resolves the claims of a task to names, and `users` finds the services that claim a
 //! name. `records` notes on which node each slot has its data, `binding` derives where its next
@@ -33,6 +34,7 @@
 
 pub mod anonymous;
 mod anonymous_records;
+mod awaited_report;
 pub mod binding;
 pub mod commands;
 pub(crate) mod conditions;
@@ -60,6 +62,7 @@ pub mod writers;
 
 pub use anonymous::{keeps_anonymous_volumes, slot_volumes, task_mounts};
 pub use anonymous_records::{slot_holders, take_over_volumes};
+pub use awaited_report::AwaitedReport;
 pub use commands::{
     VolumeError, adopt_slot_volume, adopt_volume, forget_volume, warn_of_forgotten_writer,
 };
@@ -82,7 +85,9 @@ pub use replaced_copies::{
     warn_of_cut_off_node,
 };
 pub use shared_copies::{SharedCopyError, check_shared_copies};
-pub use sole_writer::{Concurrency, SecondWriterError, check_sole_writers, check_takeover};
+pub use sole_writer::{
+    Concurrency, Filling, SecondWriterError, check_sole_writers, check_takeover,
+};
 pub use stack_files::{
     accept_listed_writers, awaits_unlisted_writer, check_unlisted_takeover, track_writers,
 };

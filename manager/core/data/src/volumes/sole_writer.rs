@@ -16,7 +16,7 @@ use swarm_types::{
     ServiceId, ServiceSpec, UpdateOrder,
     access::stack_of,
     autoscale::AutoscalePolicy,
-    claims::{DISPOSABLE_LABEL, DataClaim, concurrent_slots, is_host_path},
+    claims::{CopyCondition, DISPOSABLE_LABEL, DataClaim, concurrent_slots, is_host_path},
     members::MemberSettings,
     sidecar::is_sidecar,
     volumes::{STICKY_LABEL, VolumeWriters, WRITERS_LABEL, sticky_label, writers_label},
@@ -25,26 +25,53 @@ use swarm_types::{
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecondWriterError {
     #[error(
-        "one replica has filled {volume} on node {host}, and with {cause} service {service} would \
+        "one replica {filling} {volume} on node {host}, and with {cause} service {service} would \
          get a second writer or an empty copy of it; if that is meant, add one label: \
          {WRITERS_LABEL}=many if several tasks may write the same files, which a database forbids, \
          {STICKY_LABEL}=true for a copy of its own for each replica, \
          or {DISPOSABLE_LABEL}={target} if the files are a cache"
     )]
-    Replicas { service: String, volume: String, host: String, target: String, cause: Concurrency },
+    Replicas {
+        service: String,
+        volume: String,
+        host: String,
+        filling: Filling,
+        target: String,
+        cause: Concurrency,
+    },
     #[error(
-        "one replica has filled {volume} on node {host}, and the order start-first would let two \
+        "one replica {filling} {volume} on node {host}, and the order start-first would let two \
          tasks of service {service} write it; keep stop-first, or add the label \
          {WRITERS_LABEL}=many if the program allows that, which a database does not"
     )]
-    StartFirst { service: String, volume: String, host: String },
+    StartFirst { service: String, volume: String, host: String, filling: Filling },
     /// Does not name the other service, which may be in another stack.
     #[error(
-        "another service has filled {volume} on node {host}, and service {service} would be its \
+        "another service {filling} {volume} on node {host}, and service {service} would be its \
          second writer; mount it read-only, or add the label {WRITERS_LABEL}=many if both \
          programs allow that, which a database does not"
     )]
-    OtherService { service: String, volume: String, host: String },
+    OtherService { service: String, volume: String, host: String, filling: Filling },
+}
+
+impl SecondWriterError {
+    pub(super) fn volume(&self) -> &str {
+        match self {
+            Self::Replicas { volume, .. }
+            | Self::StartFirst { volume, .. }
+            | Self::OtherService { volume, .. } => volume,
+        }
+    }
+}
+
+/// How well the managers know that a copy has files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Filling {
+    #[error("has filled")]
+    Reported,
+    /// Its node has not reported on it since its task has started, or since its service was removed.
+    #[error("may have filled")]
+    Unreported,
 }
 
 /// Why several tasks of one service may run at a time.
@@ -153,6 +180,11 @@ impl WriterCheck<'_> {
 
         let service = self.spec.name.clone();
         let host = copy.hostname.clone();
+        let filling = match copy.condition {
+            CopyCondition::Unchecked => Filling::Unreported,
+            _ => Filling::Reported,
+        };
+
         let others = self.list_other_writers(name, copy);
         if !others.is_empty() && !self.is_writer(name) {
             let is_allowed =
@@ -168,7 +200,7 @@ impl WriterCheck<'_> {
                 stack.is_some() && others.iter().any(|other| stack_of(&other.labels) == stack);
             if !is_in_one_file {
                 let volume = name.to_owned();
-                return Err(SecondWriterError::OtherService { service, volume, host });
+                return Err(SecondWriterError::OtherService { service, volume, host, filling });
             }
 
             // A helper such as `dump` does not excuse the replicas of a renamed database.
@@ -188,11 +220,11 @@ impl WriterCheck<'_> {
         match self.find_new_concurrency(name, claim) {
             None => Ok(()),
             Some(Concurrency::StartFirst) => {
-                Err(SecondWriterError::StartFirst { service, volume, host })
+                Err(SecondWriterError::StartFirst { service, volume, host, filling })
             }
             Some(cause) => {
                 let target = claim.mount.target.clone();
-                Err(SecondWriterError::Replicas { service, volume, host, target, cause })
+                Err(SecondWriterError::Replicas { service, volume, host, filling, target, cause })
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use swarm_data::volumes::{
-    check_shared_copies, check_sole_writers, check_takeover, check_unlisted_takeover,
+    AwaitedReport, check_shared_copies, check_sole_writers, check_takeover, check_unlisted_takeover,
 };
 use swarm_types::{
     claims::{CopyCondition, DISPOSABLE_LABEL, SHARED_LABEL},
@@ -382,4 +382,26 @@ fn the_replicas_of_a_reader_do_not_become_writers_without_a_label() {
     world.settle();
 
     assert!(check(&world).unwrap_err().to_string().contains("more than one replica"));
+}
+
+#[test]
+fn a_refusal_awaits_only_a_report_that_can_arrive() {
+    let endings: [fn(&mut World); 3] = [
+        |world| observe(world, "data", CopyCondition::Present, true),
+        |world| observe(world, "data", CopyCondition::Present, false),
+        |world| world.down("n1"),
+    ];
+    for ending in endings {
+        let mut world = World::with_nodes(1).service_with("db", 1, mount("data")).settled();
+        let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+        assert_eq!(AwaitedReport::find(&world.state, &spec), None);
+        assert!(check_update(&world, replicas(4)).unwrap_err().contains("may have filled"));
+        replicas(4)(&mut spec);
+        let report = AwaitedReport::find(&world.state, &spec).expect("n1 has yet to report");
+
+        ending(&mut world);
+
+        assert!(report.is_settled(&world.state));
+        assert_eq!(AwaitedReport::find(&world.state, &spec), None);
+    }
 }
