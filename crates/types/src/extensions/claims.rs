@@ -159,13 +159,12 @@ impl<'a> DataClaim<'a> {
         labels: &'a Labels,
     ) -> impl Iterator<Item = Self> {
         mounts.filter_map(move |mount| {
-            let is_declared = |label| declares_target(labels, label, &mount.target);
             let storage = Storage::of(mount)?;
 
             // The labels of the service override what the mount suggests.
-            if is_declared(DISPOSABLE_LABEL) {
+            if is_disposable_target(labels, &mount.target) {
                 None
-            } else if is_declared(SHARED_LABEL) {
+            } else if is_shared_target(labels, &mount.target) {
                 Some(Self { storage: Storage::Network, mount })
             } else {
                 Some(Self { storage, mount })
@@ -187,7 +186,7 @@ impl<'a> DataClaim<'a> {
     #[must_use]
     pub fn is_exclusive(self, spec: &ServiceSpec) -> bool {
         let allows_many = writers_label(&spec.labels) == Some(VolumeWriters::Many);
-        let is_shared = declares_target(&spec.labels, SHARED_LABEL, &self.mount.target);
+        let is_shared = is_shared_target(&spec.labels, &self.mount.target);
         // A log shipper on each node binds `/var/log`, or a backup tool binds `/`.
         let is_of_host =
             self.storage == Storage::Bind && (spec.mode.is_global() || self.source() == "/");
@@ -268,17 +267,31 @@ pub fn concurrent_slots(spec: &ServiceSpec) -> u64 {
     of_service.or(of_job).unwrap_or(1)
 }
 
-/// Returns the paths in [`SHARED_LABEL`] or [`DISPOSABLE_LABEL`].
-pub fn declared_targets<'a>(
+/// Returns the paths in [`DISPOSABLE_LABEL`].
+pub fn disposable_targets(labels: &Labels) -> impl Iterator<Item = &Path> {
+    declared_targets(labels, DISPOSABLE_LABEL)
+}
+
+/// Whether [`DISPOSABLE_LABEL`] lists this path in the container.
+#[must_use]
+pub fn is_disposable_target(labels: &Labels, target: impl AsRef<Path>) -> bool {
+    declares_target(labels, DISPOSABLE_LABEL, target)
+}
+
+/// Whether [`SHARED_LABEL`] lists this path in the container.
+#[must_use]
+pub fn is_shared_target(labels: &Labels, target: impl AsRef<Path>) -> bool {
+    declares_target(labels, SHARED_LABEL, target)
+}
+
+fn declared_targets<'a>(
     labels: &'a Labels,
     label: &str,
 ) -> impl Iterator<Item = &'a Path> + use<'a> {
     labels.get(label).into_iter().flat_map(|value| parse_targets(value))
 }
 
-/// Whether the label lists this path in the container.
-#[must_use]
-pub fn declares_target(labels: &Labels, label: &str, target: impl AsRef<Path>) -> bool {
+fn declares_target(labels: &Labels, label: &str, target: impl AsRef<Path>) -> bool {
     declared_targets(labels, label).any(|declared| declared == target.as_ref())
 }
 

@@ -1,6 +1,6 @@
 //! Reads the labels that include a mount in the backups, or exclude it.
 
-use super::{DISPOSABLE_LABEL, declared_targets, declares_target};
+use super::{declared_targets, declares_target, is_disposable_target};
 use crate::{
     Labels,
     backups::policy::{DUMP_LABEL, EXCLUDE_LABEL, INCLUDE_LABEL, dump_label},
@@ -24,7 +24,7 @@ impl BackupChoice {
             Some(Self::Excluded)
         } else if declares_target(labels, INCLUDE_LABEL, target) {
             Some(Self::Included)
-        } else if declares_target(labels, DISPOSABLE_LABEL, target) {
+        } else if is_disposable_target(labels, target) {
             Some(Self::Disposable)
         } else {
             None
@@ -57,6 +57,7 @@ pub fn list_labelled_targets(labels: &Labels) -> impl Iterator<Item = (&'static 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::claims::DISPOSABLE_LABEL;
 
     #[test]
     fn an_exclusion_wins_and_an_inclusion_overrules_no_choice() {

@@ -15,9 +15,7 @@ use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
     Driver, ImageSharing, Labels, Mount, MountType,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{
-        BackupChoice, DISPOSABLE_LABEL, SHARED_LABEL, Storage, declares_target, is_host_path,
-    },
+    claims::{BackupChoice, DISPOSABLE_LABEL, Storage, is_host_path, is_shared_target},
     validate::ImageReference,
 };
 
@@ -142,7 +140,7 @@ impl MountNeed<'_> {
         let mount = self.mount;
         let choice = BackupChoice::of(self.labels, &mount.target);
         let is_included = choice == Some(BackupChoice::Included);
-        let is_shared = declares_target(self.labels, SHARED_LABEL, &mount.target);
+        let is_shared = is_shared_target(self.labels, &mount.target);
         let is_external = self.find_site() != DataSite::Disk;
 
         Some(match Storage::of(mount) {

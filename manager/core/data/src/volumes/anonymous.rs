@@ -15,7 +15,7 @@ use swarm_types::{
     anonymous_volumes::{
         AnonymousOwner, SlotVolumes, anonymous_label, clean_target, has_other_mount,
     },
-    claims::{DISPOSABLE_LABEL, declared_targets, declares_target},
+    claims::{disposable_targets, is_disposable_target},
     volumes::is_generated_name,
 };
 
@@ -61,7 +61,7 @@ pub fn slot_volumes(state: &State, task: &Task) -> Option<SlotVolumes> {
     }
 
     let kept = kept_mounts(state, state.spec(task.spec)?, task.slot, task.node_id);
-    let disposable = declared_targets(&service.current.spec.labels, DISPOSABLE_LABEL);
+    let disposable = disposable_targets(&service.current.spec.labels);
     Some(SlotVolumes {
         slot: task.slot,
         recorded: kept.iter().map(|mount| (mount.target.clone(), mount.source.clone())).collect(),
@@ -105,8 +105,7 @@ pub(super) fn kept_mounts<'a>(
 }
 
 fn gives_up_target(service: &Service, template: &TaskSpec, target: &str) -> bool {
-    has_other_mount(template, target)
-        || declares_target(&service.current.spec.labels, DISPOSABLE_LABEL, target)
+    has_other_mount(template, target) || is_disposable_target(&service.current.spec.labels, target)
 }
 
 /// Returns the recorded mounts of one slot, by their targets.

@@ -19,7 +19,7 @@ use swarm_types::{
         AnonymousOwner, FIRST_START_TIMEOUT, ImageVolumeRules, LEFT_VOLUME_DAYS, anonymous_label,
         clean_target,
     },
-    claims::{DISPOSABLE_LABEL, declared_targets},
+    claims::{DISPOSABLE_LABEL, disposable_targets},
 };
 
 /// Whether the nodes keep the volumes of the service's image, as they do without a label.
@@ -42,7 +42,7 @@ pub fn image_volume_rules(state: &State, task: &Task) -> Option<ImageVolumeRules
     }
 
     let primary = task.primary().and_then(|id| state.task(id)).map_or(task, |primary| primary);
-    let disposable = declared_targets(&service.current.spec.labels, DISPOSABLE_LABEL);
+    let disposable = disposable_targets(&service.current.spec.labels);
     Some(ImageVolumeRules {
         disposable: disposable.map(clean_target).collect(),
         starts_first: may_start_first(state, primary),

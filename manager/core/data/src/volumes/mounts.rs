@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 use swarm_state::{Service, State, Task, VolumeMove};
 use swarm_types::{
     Labels, Mount, NodeId, ServiceId, ServiceSpec, SpecId, TaskState, VolumeOptions,
-    claims::{DISPOSABLE_LABEL, DataClaim, Storage, bound_device, declared_targets},
+    claims::{DataClaim, Storage, bound_device, disposable_targets},
     volumes::{expand_source, is_generated_name, local_volume_sources, resolve_name, sticky_label},
 };
 
@@ -56,7 +56,7 @@ pub fn has_anonymous_data(state: &State, task: &Task) -> bool {
     };
 
     DataClaim::of_spec(spec).any(|claim| claim.storage == Storage::Anonymous)
-        || declared_targets(&spec.labels, DISPOSABLE_LABEL).all(is_named)
+        || disposable_targets(&spec.labels).all(is_named)
 }
 
 /// Returns the claims of a spec that have a record.

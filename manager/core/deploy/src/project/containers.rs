@@ -11,7 +11,7 @@ use swarm_state::Task;
 use swarm_types::{
     ServiceSpec,
     anonymous_volumes::{ANONYMOUS_LABEL, AnonymousOwner, VolumesByTarget, has_other_mount},
-    claims::{DISPOSABLE_LABEL, declares_target},
+    claims::is_disposable_target,
     deploy::StackSpec,
     restart::RESTART_LABEL,
     sidecar::is_sidecar,
@@ -84,7 +84,7 @@ fn find_own_volumes(
     let mut volumes = of_node.get(&task.id).cloned().unwrap_or_default();
     volumes.retain(|target, name| {
         let is_of_primary = of_primary.is_some_and(|shared| shared.get(target) == Some(&*name));
-        let is_disposable = declares_target(&spec.labels, DISPOSABLE_LABEL, target);
+        let is_disposable = is_disposable_target(&spec.labels, target);
         !is_of_primary && !is_disposable && !has_other_mount(template, target)
     });
     Some(volumes)

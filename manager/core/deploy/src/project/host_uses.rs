@@ -22,7 +22,7 @@ use swarm_types::{
     autoscale::AUTOSCALE_LABEL,
     bound_ports::BoundPort,
     canary::CanaryPolicy,
-    claims::{SHARED_LABEL, Storage, declares_target},
+    claims::{Storage, is_shared_target},
     deploy::StackSpec,
     host_access::{HostOption, HostSettings},
     members::{PRIMARY_LABEL, QUORUM_LABEL},
@@ -341,7 +341,7 @@ fn classify_mount(spec: &ServiceSpec, mount: &Mount) -> Option<HostUse> {
         return None;
     }
 
-    let is_shared = declares_target(&spec.labels, SHARED_LABEL, &mount.target);
+    let is_shared = is_shared_target(&spec.labels, &mount.target);
     if is_shared || UNIFORM_PATHS.contains(&source) {
         None
     } else {

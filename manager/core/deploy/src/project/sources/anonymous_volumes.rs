@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, path::Path};
 use swarm_state::Volume;
 use swarm_types::{
     Mount, MountType, ServiceSpec,
-    claims::{DISPOSABLE_LABEL, declares_target},
+    claims::{DISPOSABLE_LABEL, is_disposable_target},
     volumes::is_generated_name,
 };
 
@@ -113,7 +113,7 @@ fn gives_up_target(spec: &ServiceSpec, target: &Path) -> bool {
         !is_anonymous && Path::new(&mount.target) == target
     });
 
-    has_other_mount || declares_target(&spec.labels, DISPOSABLE_LABEL, target)
+    has_other_mount || is_disposable_target(&spec.labels, target)
 }
 
 /// Finds an anonymous volume that the service had before `stack rm`, and would not mount again.
