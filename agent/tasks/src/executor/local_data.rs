@@ -50,8 +50,10 @@ pub enum CopyObservation {
     SpecialFile,
     /// The agent cannot see the engine's files.
     Hidden,
-    /// A bind, a volume that mounts a path or a disk, or that of a plugin with the scope `local`. It
-    /// has no marker.
+    /// A volume of this node whose files the agent cannot read, such as that of a plugin with the
+    /// scope `local`. It has no marker, and may have files or be new.
+    Unreadable,
+    /// A bind, or a volume that mounts a path. It has no marker.
     Path {
         is_empty: bool,
     },
@@ -65,9 +67,12 @@ impl CopyObservation {
         match self {
             Self::Path { is_empty } => Some(is_empty),
             Self::Volume(directory) => Some(directory.is_empty),
-            Self::Missing | Self::Importing | Self::Exempt | Self::SpecialFile | Self::Hidden => {
-                None
-            }
+            Self::Missing
+            | Self::Importing
+            | Self::Exempt
+            | Self::SpecialFile
+            | Self::Hidden
+            | Self::Unreadable => None,
         }
     }
 }

@@ -48,7 +48,10 @@ fn may_be_new(observed: CopyObservation) -> bool {
         CopyObservation::Volume(directory) => directory.is_empty,
         CopyObservation::Importing | CopyObservation::SpecialFile => false,
         // The agent does not read network storage, where a first start is slowest.
-        CopyObservation::Missing | CopyObservation::Exempt | CopyObservation::Hidden => true,
+        CopyObservation::Missing
+        | CopyObservation::Exempt
+        | CopyObservation::Hidden
+        | CopyObservation::Unreadable => true,
     }
 }
 
@@ -87,6 +90,7 @@ mod tests {
         for (observed, expected) in [
             (CopyObservation::Exempt, true),
             (CopyObservation::Hidden, true),
+            (CopyObservation::Unreadable, true),
             (CopyObservation::SpecialFile, false),
             (CopyObservation::Path { is_empty: false }, false),
         ] {

@@ -82,14 +82,15 @@ impl EngineData {
             };
         };
 
-        let with_files = CopyObservation::Path { is_empty: false };
         match (locate_files(&volume), self.engine.is_local()) {
             (VolumeFiles::Exempt, _) => Ok(CopyObservation::Exempt),
-            (VolumeFiles::Unreadable, _) | (VolumeFiles::Bound(_), false) => Ok(with_files),
+            (VolumeFiles::Unreadable, _) | (VolumeFiles::Bound(_), false) => {
+                Ok(CopyObservation::Unreadable)
+            }
             (VolumeFiles::Bound(path), true) => {
                 match run_blocking(move || read_path(Path::new(&path), watch.as_ref())).await {
                     // The engine refuses to mount the volume until the path is back.
-                    Ok(CopyObservation::Missing) => Ok(with_files),
+                    Ok(CopyObservation::Missing) => Ok(CopyObservation::Unreadable),
                     observed => observed.map_err(|error| check_failure(name, error)),
                 }
             }

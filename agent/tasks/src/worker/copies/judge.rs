@@ -68,6 +68,7 @@ pub(super) fn judge_copy(
         CopyObservation::Volume(directory) => return judge_volume(claim, directory, is_mounted),
         // A bind has no marker, so any folder at its path counts as the copy.
         CopyObservation::Path { is_empty } => usable_condition(is_empty, is_mounted),
+        CopyObservation::Unreadable => CopyCondition::Present,
         CopyObservation::Missing => CopyCondition::Lost,
         CopyObservation::Exempt | CopyObservation::SpecialFile => CopyCondition::Exempt,
         // The files are incomplete or invisible to the agent, so they prove no change.
@@ -157,6 +158,7 @@ mod tests {
             (Current, Unchecked, CopyObservation::Hidden, Unchecked, None, false),
             (Current, Unchecked, CopyObservation::Importing, Unchecked, None, false),
             (Current, Unchecked, CopyObservation::Exempt, Exempt, None, true),
+            (Current, Unchecked, CopyObservation::Unreadable, Present, None, true),
             (Current, Exempt, volume(None, false), Present, Some(0), true),
             (Current, Present, volume(Some(0), true), Empty, None, true),
             (Current, Present, volume(None, false), Lost, None, true),
