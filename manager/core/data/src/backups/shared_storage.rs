@@ -6,6 +6,7 @@
 use super::{coverage::CoveredData, needs::DataSite};
 use swarm_specs::predicates::is_node_gone;
 use swarm_state::State;
+use swarm_types::claims::is_bind_path;
 
 /// Leaves one copy of each shared storage. Keeps the order.
 pub(super) fn choose_readers(state: &State, mut all: Vec<CoveredData>) -> Vec<CoveredData> {
@@ -43,7 +44,16 @@ fn rank_reader(state: &State, data: &CoveredData) -> Option<[bool; 4]> {
 fn has_same_backup(a: &CoveredData, b: &CoveredData) -> bool {
     matches!(a.site, DataSite::Shared(_))
         && a.site == b.site
+        && !may_be_other_share(a, b)
         && a.location.stack == b.location.stack
         && a.schedules == b.schedules
         && a.retentions == b.retentions
+}
+
+/// A path names no server: `minio1` and `minio2` may each bind `/mnt/data` on a host with an export
+/// of its own. Only a service that uses the path on both nodes says that the files are the same.
+fn may_be_other_share(a: &CoveredData, b: &CoveredData) -> bool {
+    let has_common_service =
+        a.location.slots.keys().any(|service| b.location.slots.contains_key(service));
+    is_bind_path(&a.location.name) && !has_common_service
 }

@@ -162,3 +162,28 @@ fn another_reader_needs_the_share_but_not_the_disk() {
 
     assert_eq!(leader.source("files").expected_mounts(), [share]);
 }
+
+#[test]
+fn a_bind_on_a_share_has_the_same_files_only_for_one_service() {
+    let included_bind = || {
+        both(super::super::claims::bind("/mnt/data"), |spec: &mut ServiceSpec| {
+            let container = spec.task_template.container_spec.get_or_insert_default();
+            spec.labels.insert(INCLUDE_LABEL.into(), container.mounts[0].target.clone());
+        })
+    };
+    let replicas = World::with_nodes(2).service_with("web", 2, included_bind());
+    let apart = World::with_nodes(2)
+        .service_with("minio1", 1, both(included_bind(), constrain(&["node.hostname==n1"])))
+        .service_with("minio2", 1, both(included_bind(), constrain(&["node.hostname==n2"])));
+
+    for (mut world, expected) in [(replicas.settled(), 1), (apart.settled(), 2)] {
+        for (node, claims) in claimed_copies(&world.state) {
+            let name = claims[0].name.clone();
+            let report = CopyReport::new(name, claims[0].recorded_at, CopyCondition::Exempt);
+            let changes = record_conditions(&world.state, node, &[report], world.now);
+            world.commit(Actor::Planner, changes);
+        }
+
+        assert_eq!(Coverage::of(&world.state).covered.len(), expected);
+    }
+}
