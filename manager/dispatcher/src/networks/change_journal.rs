@@ -8,7 +8,7 @@
 use super::{
     ChangedRows, changes_stack,
     host_table::{build_hosts, update_hosts},
-    proxy_table::{PROXY_NETWORK, ProxyTable},
+    proxy_table::{PROXY_NETWORK, ProxyTable, list_rerouted_services},
 };
 use crate::{claim_table::ClaimTable, networks};
 use std::{
@@ -104,6 +104,15 @@ impl EntryEffect {
             && let Some(claims) = &claims
         {
             nodes.extend(claims.changed_nodes(&tables.claims));
+        }
+
+        // The labels of one service may lead a route to another, whose tasks then need that port.
+        if let Some(nodes) = &mut nodes
+            && let Some(proxy) = &proxy
+        {
+            for service in list_rerouted_services(&tables.proxy.ports, &proxy.ports) {
+                nodes.extend(state.tasks_of_service(service).filter_map(|task| task.node_id));
+            }
         }
 
         Self {

@@ -49,6 +49,15 @@ pub(crate) struct ProxyTable {
 /// The ports of each service to which a route leads.
 pub(crate) type RoutedPorts = Arc<BTreeMap<ServiceId, BTreeSet<u16>>>;
 
+/// Returns the services whose routed ports differ.
+pub(super) fn list_rerouted_services(old: &RoutedPorts, new: &RoutedPorts) -> BTreeSet<ServiceId> {
+    if Arc::ptr_eq(old, new) {
+        return BTreeSet::new();
+    }
+
+    old.keys().chain(new.keys()).filter(|id| old.get(id) != new.get(id)).copied().collect()
+}
+
 impl ProxyTable {
     /// Returns the table after the entry with these events, or `None` if it is unchanged. An empty
     /// table needs no events.
@@ -130,13 +139,8 @@ impl ProxyTable {
         for backend in self.routes.iter().flat_map(Route::all_backends) {
             ports.entry(backend.service).or_default().insert(backend.port);
         }
-        let changed: BTreeSet<ServiceId> = ports
-            .keys()
-            .chain(self.ports.keys())
-            .filter(|id| ports.get(id) != self.ports.get(id))
-            .copied()
-            .collect();
-        self.ports = Arc::new(ports);
+        let earlier = std::mem::replace(&mut self.ports, Arc::new(ports));
+        let changed = list_rerouted_services(&earlier, &self.ports);
 
         for task in changed.into_iter().flat_map(|service| state.tasks_of_service(service)) {
             self.update_task(state, task.id);

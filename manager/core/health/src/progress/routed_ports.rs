@@ -4,10 +4,11 @@
 //! seems ready until its agent has read the sockets again.
 
 use super::Observation;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use swarm_routing::Route;
 use swarm_specs::{defaults::UPDATE_MONITOR, port_rule};
 use swarm_state::{Service, State, Task};
-use swarm_types::Timestamp;
+use swarm_types::{ServiceId, Timestamp};
 
 impl Observation<'_> {
     /// Returns the time until which an agent may still report a missing port. The wait has an end,
@@ -19,22 +20,41 @@ impl Observation<'_> {
             return None;
         }
 
-        let routed = list_routed_ports(state, self.service);
-        let is_awaited = self.running.iter().any(|task| may_lack_port(state, task, &routed));
+        let is_awaited = list_routed_ports(state, self.service).iter().any(|(backend, ports)| {
+            if *backend == self.service.id {
+                return self.running.iter().any(|task| may_lack_port(state, task, ports));
+            }
+
+            let mut tasks = state.tasks_of_service(*backend);
+            tasks.any(|task| task.is_available() && may_lack_port(state, task, ports))
+        });
         if is_awaited { Some(until) } else { None }
     }
 }
 
-/// Leaves out the routes that other services define.
-fn list_routed_ports(state: &State, service: &Service) -> BTreeSet<u16> {
+/// Returns the ports to which the routes of `service` lead, by the service that serves them.
+fn list_routed_ports(state: &State, service: &Service) -> BTreeMap<ServiceId, BTreeSet<u16>> {
     let spec = &*service.current.spec;
-    let Some(proxy) = state.proxy() else { return BTreeSet::new() };
+    let Some(proxy) = state.proxy() else { return BTreeMap::new() };
     if !swarm_routing::has_routing_labels(&spec.labels) {
-        return BTreeSet::new();
+        return BTreeMap::new();
     }
 
-    let routes = swarm_routing::compile(&[(service.id, spec)], proxy).routes;
-    routes.iter().flat_map(|route| &route.backends).map(|backend| backend.port).collect()
+    // Most routes need no other service, and the labels of the whole cluster take long to read.
+    let mut compiled = swarm_routing::compile(&[(service.id, spec)], proxy);
+    if !compiled.problems.is_empty() {
+        let mut services = Vec::from_iter(state.services());
+        services.sort_by_key(|other| (other.created_at, other.id));
+        let specs = Vec::from_iter(services.iter().map(|other| (other.id, &*other.current.spec)));
+        compiled = swarm_routing::compile(&specs, proxy);
+    }
+
+    let mut ports = BTreeMap::<ServiceId, BTreeSet<u16>>::new();
+    let own_routes = compiled.routes.iter().filter(|route| route.service == service.id);
+    for backend in own_routes.flat_map(Route::all_backends) {
+        ports.entry(backend.service).or_default().insert(backend.port);
+    }
+    ports
 }
 
 fn may_lack_port(state: &State, task: &Task, routed: &BTreeSet<u16>) -> bool {
@@ -47,5 +67,63 @@ fn may_lack_port(state: &State, task: &Task, routed: &BTreeSet<u16>) -> bool {
     match &task.status.listening {
         Some(listening) => !rule.routed.is_subset(&listening.open),
         None => !rule.routed.is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use swarm_planner::commands::new_service;
+    use swarm_state::{Batch, Change, Cluster, Object};
+    use swarm_types::{Actor, ClusterId, NodeId, ROUTE_LABEL, ServiceSpec, TaskId, TaskState};
+
+    fn apply(state: &mut State, by: Actor, changes: Vec<Change>) {
+        let outcome = state.apply(state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
+        assert!(outcome.results[0].is_ok(), "{outcome:?}");
+    }
+
+    fn add_service(state: &mut State, number: u8, labels: &[(&str, &str)]) -> Arc<Service> {
+        let mut spec = ServiceSpec { name: format!("s{number}"), ..ServiceSpec::default() };
+        spec.task_template.container_spec.get_or_insert_default().image = "web:1".into();
+        // This label gives the proxy a network to the tasks.
+        spec.labels.insert(ROUTE_LABEL.into(), format!("s{number}.example.com:80"));
+        for (name, value) in labels {
+            spec.labels.insert(format!("traefik.http.{name}"), (*value).to_owned());
+        }
+
+        let (id, changes) = new_service(spec, Timestamp::default(), &mut || [number; 16]);
+        apply(state, Actor::Operator, changes);
+        Arc::clone(state.service(id).expect("it is stored"))
+    }
+
+    #[test]
+    fn a_route_to_another_service_awaits_the_report_of_its_tasks() {
+        let now = Timestamp::default();
+        for (open, is_awaited) in [(80, true), (90, false)] {
+            let mut state = State::default();
+            let mut swarm = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now);
+            swarm.spec.proxy.get_or_insert_default().enabled = true;
+            let cluster = Object::Cluster(Arc::new(Cluster::new(swarm, String::new())));
+            let node_id = NodeId::from_random([1; 16]);
+            let node = Object::Node(Arc::new(swarm_fixtures::ready_node(node_id, "n1", now)));
+            apply(&mut state, Actor::Operator, vec![Change::create(cluster), Change::create(node)]);
+
+            let api =
+                add_service(&mut state, 1, &[("services.api.loadbalancer.server.port", "90")]);
+            let id = TaskId::from_random([1; 16]);
+            let mut task = swarm_fixtures::task(id, api.current.template, now);
+            (task.service_id, task.slot, task.node_id) = (Some(api.id), 1, Some(node_id));
+            task.status.state = TaskState::Running;
+            task.status = swarm_fixtures::listening(open, open, task.status.clone());
+            apply(&mut state, Actor::Planner, vec![Change::create(Object::Task(Arc::new(task)))]);
+
+            let router =
+                [("routers.a.rule", "Host(`a.example.com`)"), ("routers.a.service", "api")];
+            let front = add_service(&mut state, 2, &router);
+            let until = Observation::of(&state, &front, now).awaits_port_report_until(&state, now);
+
+            assert_eq!(until.is_some(), is_awaited, "{open}");
+        }
     }
 }

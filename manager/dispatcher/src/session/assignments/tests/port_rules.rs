@@ -107,3 +107,20 @@ fn an_outdated_task_that_is_ready_needs_no_new_port() {
 
     assert_eq!(service.receive([1, 2]), [vec![], vec![82]]);
 }
+
+#[test]
+fn a_route_in_the_labels_of_another_service_applies_at_once() {
+    let mut service = RoutedService::new(true);
+    let mut backend = web("web:1", 81);
+    backend.labels.insert("traefik.http.services.api.loadbalancer.server.port".into(), "90".into());
+    service.update(backend);
+    assert_eq!(service.receive([1]), [[81]]);
+
+    let mut front = ServiceSpec { name: "front".into(), ..web("front:1", 80) };
+    front.labels.remove(ROUTE_LABEL);
+    front.labels.insert("traefik.http.routers.api.rule".into(), "Host(`api.example.com`)".into());
+    front.labels.insert("traefik.http.routers.api.service".into(), "api".into());
+    service.write(new_service(front, Timestamp::default(), &mut || [3_u8; 16]).1);
+
+    assert_eq!(service.receive([1]), [[81, 90]]);
+}
