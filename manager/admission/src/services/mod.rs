@@ -21,9 +21,9 @@ use crate::{
 use data_warnings::{add_data_warnings, check_new_job, describe_second_writer};
 use std::sync::Arc;
 use swarm_access::{
-    Admission, PrincipalName, ReplacedService, View, check_sidecar_group, complete_admin_limits,
-    complete_restored_spec, complete_restricted_spec, describe_first_defaults,
-    describe_new_defaults, scaled_spec,
+    Admission, PrincipalName, ReplacedService, View, check_data_stays_reachable,
+    check_sidecar_group, complete_admin_limits, complete_restored_spec, complete_restricted_spec,
+    describe_first_defaults, describe_new_defaults, scaled_spec,
     user_data::{attribute_update, check_user_data, complete_placement, describe_takeover},
 };
 use swarm_data::volumes::{
@@ -337,6 +337,7 @@ impl StatefulSteps for UpdateService {
             add_admin_limits(view, &mut spec);
         }
         complete_restricted_spec(view, &mut spec, Some(replaced));
+        check_data_stays_reachable(view, &service, &spec)?;
 
         let limited_author = if admission.is_some() && replaced.stays_with_admin(view, &spec) {
             None

@@ -63,6 +63,7 @@ mod registries;
 mod scaling;
 mod stack_budget;
 mod stack_defaults;
+mod stranded_data;
 pub mod user_data;
 
 pub use admission::{
@@ -93,4 +94,5 @@ pub use stack_defaults::{
     ReplacedService, complete_restored_spec, complete_restricted_spec, describe_first_defaults,
     describe_new_defaults,
 };
+pub use stranded_data::check_data_stays_reachable;
 pub use view::{REDACTED, View};

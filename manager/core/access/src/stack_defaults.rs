@@ -292,7 +292,7 @@ fn limits_of(template: &TaskSpec) -> Limits {
     template.resources.as_ref().and_then(|resources| resources.limits.clone()).unwrap_or_default()
 }
 
-fn mounts_of(template: &TaskSpec) -> impl Iterator<Item = &Mount> {
+pub(crate) fn mounts_of(template: &TaskSpec) -> impl Iterator<Item = &Mount> {
     template.container_spec.iter().flat_map(|container| &container.mounts)
 }
 

@@ -5,6 +5,7 @@ use super::{
     plans::plan_of,
     *,
 };
+use swarm_state::{CopyState, Volume, VolumeCopy};
 
 fn database(image: &str) -> Value {
     file("AAAA", &[idle("shop_db", image)])
@@ -183,4 +184,34 @@ async fn a_drained_worker_holds_back_no_new_service_of_an_admin_and_changes_no_o
 
     assert_eq!(json!(changes), json!([]));
     assert_eq!(settings(&world, "shop_a")[1], Value::Null);
+}
+
+#[tokio::test]
+async fn a_deployer_is_refused_before_a_constraint_parts_a_task_from_its_data() {
+    let (world, deployer) = shop().await;
+    world.log.set_versions([(1, env!("CARGO_PKG_VERSION"))]);
+    let mounts = json!([{"Type": "volume", "Source": "shop_rows", "Target": "/rows"}]);
+    let spec = with_container(with(service("shop_db"), REPLICAS, json!(1)), "Mounts", mounts);
+    allowed(world.post("/services/create", &spec).await);
+    world.task(1, stored(&world, "shop_db").id, 1, Some(1)).await;
+
+    let state = world.store.state();
+    let manager = state.node(crate::tests::node_id(1)).expect("the cluster has a manager");
+    let mut copy = VolumeCopy::new(manager, CopyState::InUse, crate::now());
+    copy.slots.insert("shop_db".into(), [1].into());
+    let copies = [(manager.id(), copy)].into();
+    let record = Volume { stack: "shop".into(), copies, ..Volume::new("shop_rows") };
+    world.put(Object::Volume(Arc::new(record))).await;
+    let before = stored(&world, "shop_db").current;
+    let changed = with_container(spec, "Image", json!("db:2"));
+
+    let of_update = deployer.update("shop_db", "", |_| changed.clone()).await;
+    let (_, of_file) = deployer.post(DEPLOY, &file("AAAA", &[json!({"Spec": changed})])).await;
+
+    denied(of_update, "`swarm volume move shop_rows NODE` or `swarm stack grant shop --managers`");
+    assert!(message(&of_file).contains("would wait for shop_rows"), "{of_file}");
+    assert_eq!(stored(&world, "shop_db").current, before);
+
+    grant(&world, "--managers").await;
+    allowed(deployer.update("shop_db", "", |_| changed.clone()).await);
 }
