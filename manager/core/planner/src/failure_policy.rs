@@ -33,6 +33,22 @@ pub fn failure_action(state: &State, service: &Service) -> FailureAction {
     if should_roll_back { FailureAction::Rollback } else { FailureAction::Pause }
 }
 
+/// Whether a failure would roll the update back, although its spec names no action.
+#[must_use]
+pub fn rolls_back_by_default(state: &State, service: &Service) -> bool {
+    named_failure_action(service).is_none()
+        && failure_action(state, service) == FailureAction::Rollback
+}
+
+/// Whether an update runs, and a failure would undo it. No command and no deployment succeeds
+/// meanwhile.
+#[must_use]
+pub fn is_update_revocable(state: &State, service: &Service) -> bool {
+    service.is_updating()
+        && !service.is_rolled_back()
+        && failure_action(state, service) == FailureAction::Rollback
+}
+
 /// Whether a failed update rolls back, or could do so without a further write to the service. For
 /// example, the sidecar that has its data may be removed.
 #[must_use]

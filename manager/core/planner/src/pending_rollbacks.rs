@@ -6,7 +6,7 @@ use crate::failure_policy::{failure_action, may_roll_back, named_failure_action}
 use std::sync::Arc;
 use swarm_specs::spec_diff::is_up_to_date;
 use swarm_state::{Service, Stack, StackRevision, State};
-use swarm_types::{FailureAction, ServiceSpec, UpdateState};
+use swarm_types::{FailureAction, ServiceSpec, UpdateState, access::stack_of};
 
 /// Follows Docker's text for an object in use, because the service's spec no longer names it.
 pub const ROLLBACK_HINT: &str = "; an update may still roll back to it";
@@ -67,8 +67,8 @@ pub fn list_rollback_users(
     users
 }
 
-/// Scripts for Docker remove the old secret as soon as the new tasks run, which a health check puts
-/// minutes before the end of the update. So only a named action holds it for that long.
+/// Scripts for Docker remove the old secret as soon as the new tasks run, which is a monitor period
+/// before the end of the update. So only a named action holds it for that long.
 fn holds_previous_objects(state: &State, service: &Service) -> bool {
     if pending_rollback(state, service).is_none() {
         return false;
@@ -80,6 +80,14 @@ fn holds_previous_objects(state: &State, service: &Service) -> bool {
     let have_new_tasks_run =
         service.rollout.as_ref().is_some_and(|rollout| !rollout.last_slot_done.is_zero());
     !have_new_tasks_run && failure_action(state, service) == FailureAction::Rollback
+}
+
+/// Whether a failure of the service would take its whole stack back.
+pub(crate) fn may_roll_back_stack(state: &State, service: &Service) -> bool {
+    let stack = stack_of(&service.current.spec.labels).and_then(|name| state.stacks().named(name));
+    stack.is_some_and(|stack| {
+        !stack.deployment.outcome.is_final() && stack.deployment.fallback.is_some()
+    })
 }
 
 /// Returns the revision to which the running deployment of the stack returns, now or if it fails.

@@ -371,3 +371,35 @@ fn a_drained_slot_is_done_only_if_its_successor_works() {
         assert_eq!(describe(&judge(&world)), expected);
     }
 }
+
+#[test]
+fn no_rollback_follows_a_success() {
+    type Wait = fn(&mut World, &str);
+    let command: Wait = |world, file| {
+        world.seconds = 0;
+        world.update(file);
+        assert_eq!(describe(&world.await_verdict("web")), "done 1/1");
+    };
+    let deployment: Wait = |world, file| assert_eq!(world.deploy(file), "succeeded");
+    let with_fallback: Wait = |world, file| {
+        world.start(file, RollbackScope::Stack);
+        assert_eq!(world.finish(), "succeeded");
+    };
+
+    // The default health check needs 120 s to fail.
+    for (wait, file, seconds) in [
+        (command, "web=2 checked", 5..20),
+        (deployment, "web=2 checked", 5..20),
+        (command, "web=2 checked reverts", 120..140),
+        (with_fallback, "web=2 checked", 120..140),
+    ] {
+        let mut world = World::deployed("web=1");
+        wait(&mut world, file);
+        assert!(seconds.contains(&world.seconds), "{file}: {} s", world.seconds);
+
+        world.report("web", TaskState::Failed, "unhealthy");
+        world.run_for(20);
+
+        assert_eq!(world.images(), "web=2", "{file}");
+    }
+}

@@ -7,7 +7,7 @@ use super::{
 use crate::{Reason, reasons::CHANGE_CONSTRAINTS};
 use std::{collections::BTreeSet, time::Duration};
 use swarm_access::View;
-use swarm_planner::orchestrator::UpdateSettings;
+use swarm_planner::{failure_policy::is_update_revocable, orchestrator::UpdateSettings};
 use swarm_specs::{
     defaults::UPDATE_MONITOR,
     predicates::{is_desired, is_node_gone, is_on_node, is_replica, is_unschedulable},
@@ -15,7 +15,7 @@ use swarm_specs::{
 };
 use swarm_state::{Service, State, Task};
 use swarm_types::{
-    FailureAction, TaskState, Timestamp, UpdateState,
+    TaskState, Timestamp,
     deploy::{ProgressCause, ServicePhase, ServiceProgress},
     restart::RestartRules,
 };
@@ -351,16 +351,8 @@ impl ServiceJudge<'_> {
         slots.len() as u64 > replicas(service) || tasks().any(|task| is_stopping(task))
     }
 
-    /// A spec that asks for a rollback gets the verdict of the updater, which may monitor a health
-    /// check for longer.
     fn awaits_updater(&self) -> bool {
-        let service = self.observed.service;
-        let config = service.current.spec.update_config.as_ref();
-        let state = service.update.as_ref().map(|update| update.state);
-
-        self.judges_update()
-            && state == Some(UpdateState::Updating)
-            && config.and_then(|config| config.failure_action) == Some(FailureAction::Rollback)
+        self.judges_update() && is_update_revocable(self.state(), self.observed.service)
     }
 
     /// Judges the sidecars beside the running tasks. One that the client may not see does not count.

@@ -24,6 +24,8 @@ pub struct UpdateSettings {
     pub parallelism: usize,
     pub(crate) delay: Duration,
     pub(crate) monitor: Duration,
+    /// The monitor period without what a health check or the delay adds.
+    pub(crate) plain_monitor: Duration,
     pub(crate) max_failure_ratio: f32,
     pub start_first: bool,
     /// A new task must run within this time.
@@ -64,6 +66,7 @@ impl UpdateSettings {
             delay,
             // A monitor period shorter than the delay would miss failures during the delay.
             monitor: if delay >= monitor { delay + Duration::from_secs(1) } else { monitor },
+            plain_monitor: chosen.unwrap_or(UPDATE_MONITOR),
             max_failure_ratio: config.max_failure_ratio,
             start_first: starts_first(service),
             // The old task may take two periods: one for its open requests, and one after its stop

@@ -8,6 +8,7 @@ use super::{
     },
 };
 use crate::{
+    failure_policy::rolls_back_by_default,
     orchestrator::{
         causes::outdated::{UpdateWork, is_part_of_update, remaining_work},
         replacement::{
@@ -17,10 +18,11 @@ use crate::{
         },
         service_pass::ServicePass,
     },
+    pending_rollbacks::may_roll_back_stack,
     plan::Progress,
     slots::SlotKey,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 use swarm_specs::predicates::{awaits_verdict, is_created_by_update};
 use swarm_state::Service;
 use swarm_types::Timestamp;
@@ -197,17 +199,32 @@ fn complete_after_monitor(pass: &mut ServicePass<'_, '_>, open: bool, settings: 
         if !rollout.last_slot_done.is_zero() {
             set_last_slot_done(pass, Timestamp::default());
         }
-    } else if rollout.last_slot_done.is_zero() {
+        return;
+    }
+
+    let period = choose_last_period(pass, settings);
+    if rollout.last_slot_done.is_zero() {
         set_last_slot_done(pass, now);
-        pass.planning.dirty_set.mark_at(now.after(settings.monitor), pass.id, None);
-    } else if now >= rollout.last_slot_done.after(settings.monitor) {
+        pass.planning.dirty_set.mark_at(now.after(period), pass.id, None);
+    } else if now >= rollout.last_slot_done.after(period) {
         complete_update(pass);
     } else {
-        pass.planning.dirty_set.mark_at(
-            rollout.last_slot_done.after(settings.monitor),
-            pass.id,
-            None,
-        );
+        pass.planning.dirty_set.mark_at(rollout.last_slot_done.after(period), pass.id, None);
+    }
+}
+
+/// Returns for how long the update goes on after its last slot.
+///
+/// A command waits as long as its update may roll back, and the default health check would make
+/// that two minutes. So only an operator who has asked for a rollback pays for the longer period.
+fn choose_last_period(pass: &ServicePass<'_, '_>, settings: UpdateSettings) -> Duration {
+    let state = pass.planning.state;
+    let service = pass.service();
+
+    if rolls_back_by_default(state, &service) && !may_roll_back_stack(state, &service) {
+        settings.plain_monitor
+    } else {
+        settings.monitor
     }
 }
 

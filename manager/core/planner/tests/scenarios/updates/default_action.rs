@@ -237,3 +237,23 @@ fn a_crashing_sidecar_rolls_back_an_automatic_canary() {
     let status = world.update_status("web");
     assert!(status.starts_with("rollback") && status.contains("its sidecar log"), "{status}");
 }
+
+#[test]
+fn a_health_check_prolongs_the_monitor_only_while_slots_remain() {
+    let policy = |spec: &mut ServiceSpec| {
+        configure(|config| config.delay = seconds(60))(spec);
+        spec.task_template.container_spec.get_or_insert_default().healthcheck =
+            Some(HealthConfig::default());
+    };
+
+    for (replicas, expected) in [(1, "completed"), (2, "rollback")] {
+        let mut world = updating(World::with_nodes(1).service_with("web", replicas, policy));
+        world.settle_for(30);
+
+        world.report("web.1", TaskState::Failed);
+        world.step();
+
+        let status = world.update_status("web");
+        assert!(status.starts_with(expected), "{replicas}: {status}");
+    }
+}

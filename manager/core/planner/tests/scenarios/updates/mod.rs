@@ -92,7 +92,7 @@ fn an_update_respects_its_parallelism() {
 #[test]
 fn an_update_waits_for_its_delay_between_slots() {
     let mut world = World::with_nodes(2)
-        .service_with("web", 4, configure(|c| (c.delay, c.parallelism) = (seconds(10), 2)))
+        .service_with("web", 4, pausing(|c| (c.delay, c.parallelism) = (seconds(10), 2)))
         .settled();
     world.image("web", "image:2");
     world.settle();
@@ -495,7 +495,7 @@ fn an_old_task_that_waits_for_a_stuck_one_leaves_the_update_paused() {
 #[test]
 fn the_default_monitor_covers_the_health_check_without_its_start_period() {
     let mut world = World::with_nodes(1)
-        .service_with("web", 1, configure(|c| c.monitor = Some(seconds(5))))
+        .service_with("web", 1, pausing(|c| c.monitor = Some(seconds(5))))
         .settled();
     world.update("web", |spec| {
         let health = HealthConfig {
