@@ -81,6 +81,9 @@ pub fn check_quota(
         {
             raise_amounts(&mut amounts, spec_usage(state, Some(policy), &spec));
         }
+        if let Some(spec) = new.as_service().and_then(|new| scaled_rollback_target(state, new)) {
+            raise_amounts(&mut amounts, spec_usage(state, Some(policy), spec));
+        }
         amounts
             .retain(|resource, amount| limits.contains_key(resource) && *amount > before[resource]);
 
@@ -413,6 +416,19 @@ fn autoscaled_rollback_target(state: &State, service: &Service) -> Option<Servic
     let mut spec = ServiceSpec::clone(previous);
     spec.mode.replicated.as_mut()?.replicas = Some(count);
     Some(spec)
+}
+
+/// Returns the previous spec if this write scales it together with an unfinished update.
+fn scaled_rollback_target<'a>(state: &State, written: &'a Service) -> Option<&'a ServiceSpec> {
+    let earlier = state.service(written.id)?.previous.as_ref()?;
+    let previous = written.previous.as_ref()?;
+
+    let is_scaled = written.canary.is_none()
+        && previous.template != written.current.template
+        && previous.template == earlier.template
+        && previous.spec.mode != earlier.spec.mode
+        && previous.spec.mode == written.current.spec.mode;
+    if is_scaled { Some(&previous.spec) } else { None }
 }
 
 fn object_usage(state: &State, policy: Option<&StackPolicy>, object: &Object) -> Amounts {

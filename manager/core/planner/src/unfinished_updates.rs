@@ -7,10 +7,17 @@
 //! Invariants:
 //! - A spec whose update has paused never becomes the target of a rollback.
 //! - A spec that would still be rolled back becomes that target only once a task has proved it.
-//! - A write that changes no task neither restarts a running update nor changes its rollback.
-//! - Such a write resumes a paused update only if the tasks with the new spec work.
+//! - A write that changes no task neither restarts a running update nor changes the tasks of its
+//!   rollback.
+//! - A rollback that the spec has not asked for undoes no later scaling.
+//! - A write that changes no task resumes a paused update only if the tasks with the new spec work.
 
-use crate::{orchestrator::UpdateSettings, pending_rollbacks::pending_rollback};
+use crate::{
+    autoscale::{running_count, set_count},
+    failure_policy::rolls_back_by_default,
+    orchestrator::UpdateSettings,
+    pending_rollbacks::pending_rollback,
+};
 use std::{collections::BTreeSet, sync::Arc};
 use swarm_specs::{
     predicates::{is_live, is_unschedulable},
@@ -18,7 +25,7 @@ use swarm_specs::{
     template::new_template,
 };
 use swarm_state::{Change, Object, Service, State, StoredSpec, Task};
-use swarm_types::{TaskState, Timestamp, UpdateState};
+use swarm_types::{TaskState, Timestamp, UpdateState, fixed_addresses};
 
 /// Completes the `changes` of [`update_service`](crate::commands::update_service) for a write that
 /// is no rollback. Returns a warning if the update stays paused.
@@ -50,6 +57,11 @@ pub fn carry_over_update(
         }
         // The current spec is one that has worked, or one that may still succeed.
         _ => {}
+    }
+
+    let is_unfinished = matches!(status.state, UpdateState::Updating | UpdateState::Paused);
+    if is_unfinished && effect != TaskEffect::Change {
+        scale_rollback_target(state, old, updated);
     }
 
     if !old.is_paused() || effect != TaskEffect::Keep {
@@ -134,6 +146,24 @@ fn continue_update(state: &State, old: &Service, updated: &mut Service) {
 
     if let Some(rollout) = &mut updated.rollout {
         rollout.earlier_templates = Vec::from_iter(templates);
+    }
+}
+
+/// Gives the previous spec the count of a scaling, as a canary does with its stable spec. The count
+/// of the failed write itself is undone with that write.
+fn scale_rollback_target(state: &State, old: &Service, updated: &mut Service) {
+    // No task could fail after a scaling to 0.
+    let Some(count) = running_count(&updated.current.spec) else { return };
+    let is_scaling = running_count(&old.current.spec) != Some(count);
+    if !is_scaling || !rolls_back_by_default(state, old) {
+        return;
+    }
+
+    // A fixed address serves one replica.
+    if let Some(previous) = &mut updated.previous
+        && fixed_addresses(&previous.spec.labels).is_empty()
+    {
+        set_count(Arc::make_mut(&mut previous.spec), count);
     }
 }
 

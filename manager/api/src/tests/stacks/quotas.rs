@@ -97,6 +97,23 @@ async fn a_service_holds_what_its_automatic_rollback_needs() {
 }
 
 #[tokio::test]
+async fn a_scaling_during_an_update_needs_the_quota_of_the_default_rollback() {
+    let (world, deployer) = shop().await;
+    set_policy(&world, json!({"Quota": {"memory": 3 << 29}})).await;
+    allowed(deployer.create(&service("shop_x")).await);
+    let shrink = |spec| with(spec, "/TaskTemplate/Resources/Limits/MemoryBytes", json!(64 << 20));
+    allowed(deployer.update("shop_x", "", shrink).await);
+    let update = Some(UpdateStatus { state: UpdateState::Updating, ..UpdateStatus::default() });
+    world.put(Object::Service(Arc::new(Service { update, ..stored(&world, "shop_x") }))).await;
+
+    let beyond = deployer.scale("shop_x", 4).await;
+    let within = deployer.scale("shop_x", 3).await;
+
+    denied(beyond, "quota");
+    allowed(within);
+}
+
+#[tokio::test]
 async fn of_two_batches_from_one_state_only_one_takes_the_quota() {
     let (world, _) = shop().await;
     set_policy(&world, json!({"Quota": {"replicas": 2}})).await;

@@ -69,10 +69,10 @@ pub(crate) fn restore_count(mut previous: StoredSpec, service: &Service) -> Stor
     previous
 }
 
-fn running_count(spec: &ServiceSpec) -> Option<u64> {
+pub(crate) fn running_count(spec: &ServiceSpec) -> Option<u64> {
     Some(spec.mode.replicated.as_ref()?.replicas.unwrap_or(1)).filter(|count| *count > 0)
 }
 
-fn set_count(spec: &mut ServiceSpec, count: u64) {
+pub(crate) fn set_count(spec: &mut ServiceSpec, count: u64) {
     spec.mode.replicated.iter_mut().for_each(|mode| mode.replicas = Some(count));
 }

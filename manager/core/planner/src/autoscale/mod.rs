@@ -21,5 +21,5 @@ mod demand;
 
 pub use autoscaler::{Autoscaler, autoscale_status};
 pub use count::{autoscaled_count, restored_count, scaled_service};
-pub(crate) use count::{keep_count, restore_count};
+pub(crate) use count::{keep_count, restore_count, running_count, set_count};
 pub use demand::{TaskSample, UsageSample};

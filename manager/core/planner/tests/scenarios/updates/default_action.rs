@@ -257,3 +257,26 @@ fn a_health_check_prolongs_the_monitor_only_while_slots_remain() {
         assert!(status.starts_with(expected), "{replicas}: {status}");
     }
 }
+
+#[test]
+fn a_rollback_keeps_a_later_scaling_and_undoes_the_count_of_its_update() {
+    for (of_update, scaled, expected) in [(3, Some(5), 5), (3, Some(2), 2), (4, None, 3)] {
+        let mut world = World::with_nodes(1).service("web", 3).settled();
+        world.advance(60);
+        world.update("web", |spec| {
+            spec.task_template.container_spec.get_or_insert_default().image = "broken".into();
+            spec.mode.replicated.get_or_insert_default().replicas = Some(of_update);
+        });
+        world.settle();
+        if let Some(count) = scaled {
+            world.scale("web", count);
+            world.settle();
+        }
+
+        world.report("web.1", TaskState::Failed);
+        world.settle_for(20);
+
+        assert_eq!(world.update_status("web"), "rollback_completed: rollback completed");
+        assert_eq!(world.running("web"), expected, "{}", world.tasks("web"));
+    }
+}
