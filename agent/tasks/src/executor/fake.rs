@@ -63,6 +63,11 @@ pub trait Hooks: Default + Send + 'static {
         None
     }
 
+    /// Returns the time after which the program closes its port again.
+    fn listening_time(&self, _task: TaskId) -> Option<Duration> {
+        None
+    }
+
     /// Overrides [`FakeState::initial_health`] for one container.
     fn initial_health(&self, _task: TaskId) -> Option<Health> {
         None
@@ -309,12 +314,24 @@ impl<H: Hooks> Executor for FakeEngine<H> {
         };
         state.listens_at.insert(process.task, (process.pid, listens_at));
 
+        let closes_at = state.hooks.listening_time(process.task).map(|time| listens_at + time);
+        let closing = stream::once(async move {
+            match closes_at {
+                Some(at) => tokio::time::sleep_until(at).await,
+                None => std::future::pending().await,
+            }
+            ListeningSockets::new()
+        });
+        if closes_at.is_some_and(|at| at <= now) {
+            return closing.chain(stream::pending()).boxed();
+        }
+
         let before = if now < listens_at { Some(ListeningSockets::new()) } else { None };
         let after = stream::once(async move {
             tokio::time::sleep_until(listens_at).await;
             ListeningSockets::from([([0; 4], port).into()])
         });
-        stream::iter(before).chain(after).chain(stream::pending()).boxed()
+        stream::iter(before).chain(after).chain(closing).chain(stream::pending()).boxed()
     }
 
     fn ping_engine(&self, time_limit: Duration) -> ExecutorFuture<'_, ()> {

@@ -14,7 +14,8 @@ use swarm_dataplane::{Protocol, count_tcp_sockets, list_listeners};
 use swarm_host::blocking::run_blocking;
 use tokio::time::{Instant, sleep};
 
-/// A program that does not listen within this time is no server, unless its spec says so.
+/// A program that does not listen within this time is no server, unless its spec says so. One
+/// that listens for this long is a server.
 const SURVEY_TIME: Duration = Duration::from_secs(600);
 /// The count misses a listener that opens while a connection closes, so the table is also read
 /// after this many pauses.

@@ -1,6 +1,6 @@
 //! Holds the stream of a task's listening sockets, for `actor/ports.rs`.
 
-use crate::executor::ListeningSockets;
+use crate::executor::{ListeningSockets, WatchedProcess};
 use futures_util::{StreamExt as _, stream::BoxStream};
 use std::sync::Arc;
 use swarm_types::readiness::PortRule;
@@ -11,8 +11,18 @@ pub(super) struct PortWatch {
     pub(super) assigned: Arc<PortRule>,
     /// The assigned rule, or none for a task that keeps its verdict.
     pub(super) applied: Arc<PortRule>,
-    /// `None` once the task listens as it should.
+    /// `None` once no further read can change the report.
     pub(super) reads: Option<BoxStream<'static, ListeningSockets>>,
+    pub(super) purpose: WatchPurpose,
+}
+
+pub(super) enum WatchPurpose {
+    /// The service names its ports, so the watch ends when they are open.
+    NamedPorts,
+    /// The service names none, and the process has yet to open one.
+    FirstPort(WatchedProcess),
+    /// The process has opened a port. It is a server only if that port stays.
+    Steadiness,
 }
 
 impl PortWatch {

@@ -35,6 +35,7 @@ struct OperationLog {
     operations: Vec<String>,
     allows_restarts: bool,
     listener: Option<(Duration, u16)>,
+    listening_time: Option<Duration>,
 }
 
 impl Hooks for OperationLog {
@@ -54,6 +55,10 @@ impl Hooks for OperationLog {
 
     fn listener(&self, _task: TaskId) -> Option<(Duration, u16)> {
         self.listener
+    }
+
+    fn listening_time(&self, _task: TaskId) -> Option<Duration> {
+        self.listening_time
     }
 
     fn after(&mut self, operation: Operation<'_>, task: TaskId) {

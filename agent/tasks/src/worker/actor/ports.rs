@@ -6,12 +6,15 @@
 //! The agent judges each new process, and a running one if its ports change. So a task that has
 //! run since before the agent started keeps its verdict. The agent reads such a task, and one with
 //! a health check, only to learn whether it listens at all. That tells a server from a worker.
+//!
+//! A worker may listen for a moment, for a debugger or a probe of its start. If its service names no
+//! port, the agent therefore reads on for one survey after the first port, and reports its closing.
 
 use super::{Actor, Directive, now};
 use crate::{
     executor::{Health, ListeningSockets, WatchedProcess},
     worker::{
-        port_watch::PortWatch,
+        port_watch::{PortWatch, WatchPurpose},
         sidecars::GroupRole,
         step::{TaskGoal, is_new_process},
     },
@@ -75,11 +78,21 @@ impl Actor {
             counts_neighbours,
             is_awaited: !applied.is_empty(),
         };
-        let is_known = !is_awaited && status.listening.is_some();
+        let names_ports = directive
+            .port_rule
+            .as_ref()
+            .is_some_and(|rule| !has_same_ports(rule, &PortRule::default()));
+        let purpose = if names_ports {
+            WatchPurpose::NamedPorts
+        } else {
+            WatchPurpose::FirstPort(process.clone())
+        };
+
+        let is_known = names_ports && !is_awaited && status.listening.is_some();
         let reads =
             if is_known { None } else { Some(self.context.executor.watch_listeners(process)) };
 
-        *watch = Some(PortWatch { pid: running.pid, assigned, applied, reads });
+        *watch = Some(PortWatch { pid: running.pid, assigned, applied, reads, purpose });
         if !is_known {
             let sockets = PortWatch::read_next(watch).await;
             self.judge_sockets(sockets, watch).await;
@@ -105,7 +118,19 @@ impl Actor {
 
         let listening = watch.applied.judge(&sockets);
         if listening.is_ready() && !listening.open.is_empty() {
-            watch.reads = None;
+            match &watch.purpose {
+                WatchPurpose::NamedPorts => watch.reads = None,
+                // The task stays ready if the port closes.
+                WatchPurpose::FirstPort(process) => {
+                    let process = WatchedProcess { is_awaited: false, ..process.clone() };
+                    watch.reads = Some(self.context.executor.watch_listeners(process));
+                    watch.applied = Arc::default();
+                    watch.purpose = WatchPurpose::Steadiness;
+                }
+                // It does not matter which of its ports stay.
+                WatchPurpose::Steadiness if self.record.status.listening.is_some() => return,
+                WatchPurpose::Steadiness => {}
+            }
         }
 
         // Each report is a write to the Raft log, and a program may keep opening other ports.

@@ -91,3 +91,25 @@ async fn a_health_check_decides_alone() {
 
     assert_eq!(verdict(&fixture).await, "ready");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_whose_port_closes_again_is_ready_and_no_server() {
+    for (needs_any, restarts_agent) in [(false, false), (true, false), (false, true)] {
+        let mut fixture = fixture().await;
+        fixture.engine.state().hooks.listening_time = Some(SETTLED * 2);
+        let rule = PortRule { needs_any, ..PortRule::default() };
+        fixture.assign(&[AssignedTask { port_rule: Some(Arc::new(rule)), ..task(1) }]).await;
+        fixture.settle().await;
+        let while_open = fixture.reaches(task(1).id, TaskState::Running).await;
+
+        if restarts_agent {
+            fixture.restart(true).await;
+        }
+        fixture.settle().await;
+        fixture.settle().await;
+
+        let afterwards = fixture.reaches(task(1).id, TaskState::Running).await;
+        assert_eq!(while_open.listening.unwrap().open, [80].into());
+        assert_eq!(afterwards.listening, None, "{needs_any}, {restarts_agent}");
+    }
+}

@@ -136,3 +136,14 @@ fn a_task_that_does_not_listen_runs_for_dockers_clients_but_is_not_ready() {
     report(&mut world, "web.1", open_port);
     assert_eq!(count_tasks(&world), (2, 2));
 }
+
+#[test]
+fn the_successor_of_a_worker_that_has_closed_its_port_needs_none() {
+    let mut world = World::with_nodes(1).service("web", 1).settled();
+    report(&mut world, "web.1", open_port);
+    report(&mut world, "web.1", |status| TaskStatus { listening: None, ..status });
+
+    let needs_port = successor_needs_port(&mut world, |world| world.image("web", "image:2"));
+
+    assert!(!needs_port);
+}
