@@ -8,7 +8,7 @@ use super::{
 use crate::history::{
     History, baseline_of, current_payload_versions, former_count, stack_services, without_canaries,
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_health::Observation;
 use swarm_state::{
     Change, DeploymentAuthor, DeploymentStep, Object, Stack, StackDeployment, StackRevision, State,
@@ -35,6 +35,8 @@ pub struct DeploymentOptions {
     pub timeout_seconds: u64,
     /// The revision that a rollback restores.
     pub restores: Option<u64>,
+    /// See [`Stack::offered_images`]. A rollback asks no registry, and keeps the stored ones.
+    pub offered_images: BTreeMap<String, String>,
 }
 
 /// Returns the number of the deployment, and the changes that store it. It takes no step yet.
@@ -110,6 +112,11 @@ pub fn start_deployment(
         payload_baseline: current_payload_versions(state, name),
     };
 
+    let offered_images = match &old {
+        Some(old) if deployment.is_rollback => old.offered_images.clone(),
+        _ => options.offered_images,
+    };
+
     let version = old.map(|old| old.version).unwrap_or_default();
     let mut stack = Stack {
         id: Stack::id_of(name),
@@ -118,6 +125,7 @@ pub fn start_deployment(
         revisions,
         deployment,
         former_deployments,
+        offered_images,
     };
     set_outcome(&mut stack, Outcome::Deploying, now);
     changes.push(Change::update(Object::Stack(Arc::new(stack))));

@@ -78,7 +78,13 @@ pub fn plan_images(view: &View, stack: &str, spec: &mut StackSpec, now: Timestam
             }
 
             reason = choice.explain();
+            let announced = images.find_offered(&spec.name);
+            let offered = tag.name_offered(spec, announced);
+            let is_announced = offered.as_ref() == announced;
+            plan.offered_images.extend(offered.map(|digest| (spec.name.clone(), digest)));
+
             match tag.describe_alternative(choice, is_pulled, spec) {
+                Some(Alternative::Offered(_)) if is_announced => {}
                 Some(Alternative::Offered(text)) => plan.notes.push_for(&spec.name, text),
                 Some(Alternative::Missed(text)) => plan.warnings.push_for(&spec.name, text),
                 // No record tells a new service from one that `stack rm` has removed.
@@ -333,6 +339,18 @@ impl Tag {
         }
     }
 
+    /// Identifies the registry's image if `spec` has another one. The `announced` one stays while
+    /// the registry gives no answer.
+    fn name_offered(&self, spec: &ServiceSpec, announced: Option<&String>) -> Option<String> {
+        let Some(image) = self.in_registry() else { return announced.cloned() };
+        if Some(image.digest.as_str()) == digest_of(image_of(spec)) {
+            return None;
+        }
+
+        // The client has sent this text, so its length needs a bound.
+        Some(image.digest.chars().take("sha256:".len() + SHOWN_DIGITS).collect())
+    }
+
     fn in_registry(&self) -> Option<&RegistryImage> {
         self.lookup.as_ref()?.registry.as_ref()
     }
@@ -378,6 +396,12 @@ impl<'a> StackImages<'a> {
 
     fn service_named(&self, name: &str) -> Option<&'a Arc<Service>> {
         self.services.iter().copied().find(|service| service.current.spec.name == name)
+    }
+
+    /// A removed service has no announced image.
+    fn find_offered(&self, name: &str) -> Option<&'a String> {
+        self.service_named(name)?;
+        self.view.state.stacks().named(self.stack)?.offered_images.get(name)
     }
 
     fn find(&self, name: &str, tag: &ImageReference) -> Option<KnownImage> {

@@ -18,6 +18,8 @@ pub struct ProjectPlan {
     /// a warning while its cause lasts.
     pub warnings: Remarks,
     pub errors: Vec<String>,
+    /// The deployment stores them as [`swarm_state::Stack::offered_images`].
+    pub offered_images: BTreeMap<String, String>,
     /// An error that leaves the rest of the plan valid, so the operator can read that before the
     /// downtime.
     pub running_writer: Option<String>,

@@ -5,7 +5,10 @@ use crate::project::list_remarks;
 use crate::world::{World, parse};
 use serde_json::{Value, json};
 use std::time::Duration;
-use swarm_deploy::{ExposedPorts, InheritedPort, add_route_ports, plan_images};
+use swarm_deploy::{
+    DeploymentOptions, ExposedPorts, InheritedPort, StackWriter as _, add_route_ports,
+    capture_revision, plan_images, start_deployment,
+};
 use swarm_types::{STACK_IMAGE_LABEL, Timestamp, deploy::StackSpec};
 
 const PORT_LABEL: &str = "traefik.http.services.web.loadbalancer.server.port";
@@ -110,6 +113,34 @@ fn an_unchanged_line_keeps_its_digest_until_a_pull_or_a_build() {
     ] {
         expect(&world, "db=pg:1", facts, image, note);
     }
+}
+
+#[test]
+fn a_moved_tag_is_announced_until_a_deployment_has_named_it() {
+    let mut world = World::deployed(&expand("db=pg:1@a"));
+    let deploy = |world: &mut World, lookup: Value| {
+        let mut stack = stack_of("db=pg:1", json!({"ImageLookups": {"pg:1": lookup}}));
+        let now = world.now();
+        let offered_images = plan_images(&world.view(), "shop", &mut stack, now).offered_images;
+        let options = DeploymentOptions { offered_images, ..DeploymentOptions::default() };
+
+        let mut count = u128::from(world.state.applied()) << 64;
+        let mut ids = || {
+            count += 1;
+            count.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
+        };
+        let revision = capture_revision(&world.state, "shop", &mut ids);
+        let (_, changes) = start_deployment(&world.state, "shop", revision, options, now, &mut ids);
+        let Ok(()) = world.add(Vec::new(), changes);
+    };
+
+    deploy(&mut world, json!({"Registry": {"Digest": digest("b")}}));
+    expect(&world, "db=pg:1", "registry:b", "pg:1@a", "");
+
+    // The registry gives no answer.
+    deploy(&mut world, json!({}));
+    expect(&world, "db=pg:1", "registry:b", "pg:1@a", "");
+    expect(&world, "db=pg:1", "registry:c", "pg:1@a", "keeps its image");
 }
 
 #[test]

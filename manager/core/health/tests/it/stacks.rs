@@ -82,6 +82,7 @@ fn only_a_failed_deployment_is_a_problem() {
             revisions: Vec::new(),
             deployment,
             former_deployments: Vec::new(),
+            offered_images: [].into(),
         };
 
         world.put(Object::Stack(stack.into()));

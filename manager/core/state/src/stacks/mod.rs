@@ -10,7 +10,7 @@ pub use revision::{RevisionEntry, RevisionService, StackRevision};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use swarm_types::{StackId, StackRevisionId, Version, deploy::Deployment};
 
 /// Invariant: every revision that the stack names is stored, and is deleted in the batch that drops
@@ -26,6 +26,10 @@ pub struct Stack {
     /// The verdicts of the last deployments before this one, for the clients that still wait for
     /// them. They list no services.
     pub former_deployments: Vec<Deployment>,
+    /// The registry's images that the last deployment has announced and not taken, as the start of
+    /// a digest by the name of the service. A plan does not name them again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub offered_images: BTreeMap<String, String>,
 }
 
 impl Stack {

@@ -224,6 +224,7 @@ fn stack(name: &str, detail: u8) -> Stack {
         revisions: vec![],
         deployment,
         former_deployments: vec![],
+        offered_images: BTreeMap::new(),
     }
 }
 
