@@ -1,6 +1,6 @@
 //! `stack deploy` and `stack rollback`: hand a deployment to the leader, and report it.
 
-use super::plan::print_remarks;
+use super::remarks::HeldWarnings;
 use super::request::RequestFlags;
 use super::saved_plan::SavedPlan;
 use super::{endpoint, wait};
@@ -64,6 +64,8 @@ fn parse_scope(text: &str) -> Result<RollbackScope, &'static str> {
 }
 
 pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResult {
+    let is_quiet = args.wait.quiet.unwrap_or_default();
+    let mut held = HeldWarnings::default();
     let request = match &args.plan {
         Some(_) if args.request.conflicts_with_plan() => {
             return Err(CliError::flags(
@@ -72,7 +74,7 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
             ));
         }
         Some(path) => SavedPlan::read(path, name)?.into_request(&args.request, cli).await?,
-        None => args.request.prepare(name, args.wait.quiet.unwrap_or_default(), cli).await?.request,
+        None => args.request.prepare(name, is_quiet, &mut held, cli).await?.request,
     };
     let request = DeployRequest {
         rollback: args.rollback.unwrap_or_default(),
@@ -82,7 +84,7 @@ pub(super) async fn deploy(args: &DeployArgs, name: &str, cli: &Cli) -> CliResul
 
     let path = args.quorum.add_to(&paths::deploy_stack(name));
     let started = endpoint::post(&path, &request, cli).await?;
-    report(started, &args.wait, name, cli).await
+    report(started, held, &args.wait, name, cli).await
 }
 
 pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> CliResult {
@@ -93,11 +95,12 @@ pub(super) async fn roll_back(args: &RollbackArgs, name: &str, cli: &Cli) -> Cli
     if let Some(number) = started.restores {
         print_line(&format!("Rolling back stack {name} to revision {number}"))?;
     }
-    report(started, &args.wait, name, cli).await
+    report(started, HeldWarnings::default(), &args.wait, name, cli).await
 }
 
 async fn report(
     started: DeployStarted,
+    held: HeldWarnings,
     flags: &StackWaitFlags,
     name: &str,
     cli: &Cli,
@@ -106,7 +109,7 @@ async fn report(
     let (removals, others): (Vec<_>, Vec<_>) =
         started.changes.into_iter().partition(|change| change.action == ObjectAction::Remove);
     print_actions(&others)?;
-    print_remarks(&started.notes, &started.warnings);
+    held.print_with(&started.notes, &started.warnings);
 
     if flags.detach.unwrap_or_default() {
         return print_actions(&removals);

@@ -52,8 +52,8 @@ impl FileFlags {
         Ok(text)
     }
 
-    /// Returns the objects of the stack, and the text for the editor of the web UI. Prints the
-    /// warnings of the files. `select_options` chooses the keys for host access that apply.
+    /// Returns the objects of the stack, and the text for the editor of the web UI. The caller
+    /// prints the stack's warnings. `select_options` chooses the keys for host access that apply.
     pub(super) async fn load_stack(
         &self,
         name: &str,
@@ -78,7 +78,6 @@ impl FileFlags {
                 .check_host_addresses(|name| deployed.get(name))
                 .map_err(|error| fail_with_warnings(&error, &project.warnings()))?;
         }
-        stack.warnings.iter().for_each(|warning| warn(warning));
 
         // The editor shows one file, whose text must not reveal a secret.
         let editor_source = match <[Source; 1]>::try_from(sources) {

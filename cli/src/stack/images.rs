@@ -1,8 +1,8 @@
 //! Pins the images of a stack, and collects their registry credentials.
 
+use super::remarks::HeldWarnings;
 use crate::cli::Cli;
 use crate::error::CliResult;
-use crate::output::warn;
 use crate::query::{Filters, with_stack_filter};
 use crate::service::{credentials, pin};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -72,6 +72,7 @@ pub(super) async fn pin_all(
     stack: &str,
     mode: ResolveImage,
     credentials: &Credentials,
+    held: &mut HeldWarnings,
     cli: &Cli,
 ) -> CliResult {
     let deployed =
@@ -121,7 +122,7 @@ pub(super) async fn pin_all(
         };
         let warnings: BTreeSet<_> =
             specs.into_iter().map(|spec| keep(spec).unwrap_or_else(|| unpinned.clone())).collect();
-        warnings.iter().for_each(|warning| warn(warning));
+        held.hold(warnings);
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::build;
 use super::files::FileFlags;
 use super::images::{self, Credentials, ResolveImage};
+use super::remarks::HeldWarnings;
 use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
@@ -43,10 +44,12 @@ impl RequestFlags {
         &self,
         name: &str,
         is_quiet: bool,
+        held: &mut HeldWarnings,
         cli: &Cli,
     ) -> CliResult<PreparedRequest> {
         let requested_mode = self.requested_mode()?;
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
+        held.hold(std::mem::take(&mut stack.warnings));
         if let Some(project) = &mut stack.spec.project {
             super::project_files::read_project_files(project)?;
         }
@@ -80,7 +83,7 @@ impl RequestFlags {
             }
             specs.retain(|spec| images::has_digest(spec));
         }
-        images::pin_all(specs.into_iter(), name, mode, &credentials, cli).await?;
+        images::pin_all(specs.into_iter(), name, mode, &credentials, held, cli).await?;
 
         let request = DeployRequest {
             stack: stack.spec,
