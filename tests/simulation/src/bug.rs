@@ -1,5 +1,9 @@
 //! Bugs that can be injected to prove that the simulation's checks detect them.
 
+use crate::{
+    data::{UNLABELLED, UNLABELLED_VOLUME},
+    topology::{NODES, node_id},
+};
 use bytes::Bytes;
 use std::{
     collections::BTreeMap,
@@ -13,10 +17,11 @@ use swarm_protocol::{
     AssignedTask, Assignment, FrameDecoder, FromAgent, Generation, StatusReport,
     history::HistoryMarks,
 };
-use swarm_state::{Batch, Change, Object, Task};
+use swarm_specs::predicates::{is_ready, is_unplaced};
+use swarm_state::{Batch, Change, Object, State, Task};
 use swarm_store::{Log, LogFuture, Peer, ProposeError, ReadError, Store};
 use swarm_tasks::worker::WorkerHandle;
-use swarm_types::{Actor, TaskState, Version, claims::CopyReport};
+use swarm_types::{Actor, TaskState, TaskStatus, Version, claims::CopyReport};
 use tokio::sync::watch;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -43,6 +48,8 @@ pub(crate) enum Bug {
     SilentOriginal,
     /// An agent forgets what it has seen of its managers.
     ForgottenHistory,
+    /// The leader gives a task without labels another node while that of its data is unavailable.
+    IgnoredData,
 }
 
 impl Bug {
@@ -165,6 +172,43 @@ pub(crate) async fn stop_absent_tasks(store: Store) {
         // Only the leader succeeds, and a conflict comes with a newer state.
         drop(store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await);
     }
+}
+
+/// Runs on each manager, for [`Bug::IgnoredData`].
+pub(crate) async fn place_waiting_tasks(store: Store) {
+    let mut state_rx = store.watch_state();
+
+    while state_rx.changed().await.is_ok() {
+        let Some(task) = place_without_data(&store.state()) else { continue };
+
+        let changes = vec![Change::update(Object::Task(Arc::new(task)))];
+        // Only the leader succeeds, and a conflict comes with a newer state.
+        drop(store.propose(Batch { by: Actor::Planner, guards: Vec::new(), changes }).await);
+    }
+}
+
+/// Returns the task that waits for the volume without labels, assigned to a node that lacks it.
+fn place_without_data(state: &State) -> Option<Task> {
+    let service = state.service_named(UNLABELLED)?;
+    let waiting = state
+        .tasks_of_service(service.id)
+        .find(|task| is_unplaced(task) && task.node_id.is_none())?;
+
+    let volume = state.volumes().named(UNLABELLED_VOLUME)?;
+    let (home, _) = volume.homes().find(|(_, copy)| copy.has_slot(UNLABELLED, 1))?;
+    let is_available = |id| state.node(id).is_some_and(|node| is_ready(node));
+    if is_available(home) {
+        return None;
+    }
+
+    let mut task = Task::clone(waiting);
+    task.node_id = Some((0..NODES).map(node_id).find(|id| is_available(*id))?);
+    task.status = TaskStatus {
+        state: TaskState::Assigned,
+        timestamp: waiting.status.timestamp,
+        ..TaskStatus::default()
+    };
+    Some(task)
 }
 
 /// Whether the frame responds to a question, for [`Bug::SilentOriginal`].

@@ -6,6 +6,8 @@ use std::process::{Command, Output};
 
 /// An injected bug must be detected within this many seeds.
 const SEEDS_WITH_BUG: usize = 30;
+/// The first seed of `world/whole_stack.rs`.
+const FIRST_WHOLE_STACK: usize = 6_000_000;
 /// The first seed of `world/incidents.rs`.
 const FIRST_INCIDENT: usize = 10_000_000;
 
@@ -68,7 +70,7 @@ fn a_moving_volume_is_never_written_on_two_nodes() {
 #[test]
 #[ignore = "needs an optimized build"]
 fn all_features_work_together() {
-    heal(6_000_000..6_000_001);
+    heal(FIRST_WHOLE_STACK..FIRST_WHOLE_STACK + 1);
 }
 
 #[test]
@@ -183,4 +185,11 @@ fn detects_a_worker_that_follows_a_staging_manager() {
 #[ignore = "needs an optimized build"]
 fn detects_a_container_of_an_ended_task() {
     assert_detected_in_incident(8, "ignored-end", "runs a container for the ended task");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn detects_a_task_that_starts_empty_while_its_data_exists() {
+    let seeds = FIRST_WHOLE_STACK..FIRST_WHOLE_STACK + SEEDS_WITH_BUG;
+    assert_detected_in(seeds, "ignored-data", &["writes in volume notes"]);
 }

@@ -193,6 +193,9 @@ pub(crate) async fn run(setup: ManagerSetup) {
     if setup.bug == Some(Bug::ImpatientLeader) {
         tokio::spawn(bug::stop_absent_tasks(store.clone()));
     }
+    if setup.bug == Some(Bug::IgnoredData) {
+        tokio::spawn(bug::place_waiting_tasks(store.clone()));
+    }
     tokio::spawn(membership.clone().run_reconciler());
     tokio::spawn(run_membership(setup.clone(), raft.clone(), membership, Arc::clone(&peers)));
     *setup.running.lock().expect("the lock is not poisoned") =
