@@ -9,6 +9,8 @@
 //! - `rules/` is the only source of problems, so all clients agree.
 //! - A problem names only what its [`swarm_access::View`] shows.
 //! - A problem has at most one [`Repair`], and only one that its client may take.
+//! - The verdict alone turns a wait into a failure. The problems and the health of a service ask
+//!   it through `tally.rs`.
 //! - A normal start, update or drain is no problem.
 //! - A task in a crash loop stays a problem until it has outlived its predecessor, so the list does
 //!   not flicker.

@@ -1,21 +1,15 @@
 //! Decides the phase of a task, and whether a fault keeps its slot from running.
 
-use crate::{
-    clean_exit::{CleanExit, is_missed, is_recycled},
-    last_step::find_last_step,
-};
+use crate::clean_exit::{CleanExit, is_missed, is_recycled};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
-use swarm_planner::{orchestrator::UpdateSettings, waiting::is_slow_start};
+use swarm_planner::waiting::is_slow_start;
 use swarm_specs::{
     is_up_to_date,
     predicates::{ended_by_itself, is_desired, is_on_node, is_unschedulable},
 };
 use swarm_state::{IdMap, State, Task};
-use swarm_types::{
-    NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp,
-    deploy::ServicePhase,
-};
+use swarm_types::{NodeId, NodeState, RestartCondition, SpecId, TaskSpec, TaskState, Timestamp};
 
 /// A task in a crash loop counts as running only after this time, so that its problem does not
 /// flicker.
@@ -171,7 +165,7 @@ impl Fault {
             _ if is_restarting(state, task, ended, now) => {
                 (FaultKind::Restarting, ended.unwrap_or(task))
             }
-            _ if let Some(kind) = judge_port_wait(state, task, now) => (kind, task),
+            _ if is_slow_to_listen(task, now) => (FaultKind::Slow, task),
             _ if is_slow_start(task, now) && task.status.err.is_empty() => (FaultKind::Slow, task),
             _ => return None,
         };
@@ -180,25 +174,9 @@ impl Fault {
     }
 }
 
-/// A program may open its port late, so the wait is only slow until the timeout of the start or
-/// of its deployment.
-fn judge_port_wait(state: &State, task: &Task, now: Timestamp) -> Option<FaultKind> {
-    let since = task.awaits_port_since()?;
-    let service = state.service(task.service_id?)?;
-    let restarted_at = task.last_crash_at().unwrap_or_default();
-
-    let has_timed_out = now >= UpdateSettings::of(service).start_deadline(task, restarted_at)
-        || find_last_step(state, service).is_some_and(|(stack, step)| {
-            step.phase == ServicePhase::Failed && since < stack.deployment.progressed_at
-        });
-
-    if has_timed_out {
-        Some(FaultKind::Blocked)
-    } else if now.since(since) > ERROR_GRACE {
-        Some(FaultKind::Slow)
-    } else {
-        None
-    }
+/// A program may open its port late, so only the verdict turns this wait into an error.
+fn is_slow_to_listen(task: &Task, now: Timestamp) -> bool {
+    task.awaits_port_since().is_some_and(|since| now.since(since) > ERROR_GRACE)
 }
 
 /// Whether the task should restart even after the exit code 0, but may have used up its attempts.

@@ -2,6 +2,7 @@
 //! most summaries need, so they share it.
 
 use crate::{
+    progress::{find_failed_change, find_failed_start},
     relapses::is_relapsing,
     slots::{
         Fault, FaultKind, Health, PROBATION_MIN, Phase, SpecComparisons, last_ended, slot_holders,
@@ -18,6 +19,7 @@ use swarm_specs::{
 use swarm_state::{IdMap, Service, State, Task};
 use swarm_types::{
     NodeId, ServiceId, TaskId, Timestamp, UpdateState,
+    deploy::{ProgressCause, ServiceProgress},
     schedule::{Run, is_scheduled},
     sidecar::is_sidecar,
 };
@@ -46,6 +48,8 @@ pub struct ServiceTally {
     /// The kept tasks whose health check fails. They may still serve.
     pub(crate) unhealthy: u64,
     pub(crate) fault: Option<Fault>,
+    /// The failed verdict, unless the fault is an error by itself.
+    pub(crate) failure: Option<ServiceProgress>,
     /// A task whose slot keeps failing after long runs.
     pub(crate) relapsing_task: Option<Arc<Task>>,
     /// A node that went down with a task of this service.
@@ -66,13 +70,14 @@ impl Tally {
     pub fn new(view: &View, now: Timestamp) -> Self {
         let mut tally = Self::default();
         let mut tasks = Vec::new();
+        let has_taken_ports = view.state.nodes().any(|node| !node.causes.taken_ports.is_empty());
         for service in view.services() {
             tasks.clear();
             tasks.extend(view.state.tasks_of_service(service.id));
             tally.add_to_nodes(&view.state, service, &tasks);
 
             tasks.retain(|task| is_of_current_run(service, task));
-            tally.add_service(&view.state, service, &tasks, now);
+            tally.add_service(view, service, &tasks, has_taken_ports, now);
         }
 
         tally
@@ -113,11 +118,13 @@ impl Tally {
 
     fn add_service(
         &mut self,
-        state: &State,
+        view: &View,
         service: &Service,
         tasks: &[&Arc<Task>],
+        has_taken_ports: bool,
         now: Timestamp,
     ) {
+        let state = &view.state;
         let holders = slot_holders(tasks);
         let lost_node = tasks
             .iter()
@@ -130,6 +137,19 @@ impl Tally {
             ..ServiceTally::default()
         };
 
+        // No slot has a fault for these causes.
+        let mut suspected = Vec::new();
+        if counts.lacks_node(service) {
+            suspected.push(ProgressCause::NoNode);
+        }
+        if holders.iter().any(|task| task.status.has_failed_reload()) {
+            suspected.push(ProgressCause::ReloadFailed);
+        }
+        if has_taken_ports {
+            suspected.push(ProgressCause::PortTaken);
+        }
+
+        let mut slow = Vec::new();
         let mut comparisons = SpecComparisons::default();
         let ended = last_ended(tasks);
         for task in holders {
@@ -156,6 +176,9 @@ impl Tally {
             }
 
             let Some(fault) = fault else { continue };
+            if fault.kind == FaultKind::Slow {
+                slow.push(Arc::clone(&fault.task));
+            }
             if let Some(node) = fault.task.node_id
                 && phase != Phase::Running
                 && Phase::of(&fault.task, state) == Phase::Failed
@@ -170,6 +193,11 @@ impl Tally {
                 .min_by_key(|fault| (fault.kind, slot_key(&fault.task)));
         }
 
+        counts.failure = match counts.fault.as_ref().map(|fault| fault.kind) {
+            None => find_failed_change(view, service, &suspected, now),
+            Some(FaultKind::Slow) => find_failed_start(view, service, &slow, now),
+            Some(_) => None,
+        };
         counts.health = counts.rate_health(service);
         self.services.insert(service.id, counts);
     }
@@ -190,14 +218,26 @@ impl ServiceTally {
         }
     }
 
+    /// Whether the service is global, and no node has a task of it.
+    pub(crate) fn lacks_node(&self, service: &Service) -> bool {
+        service.current.spec.mode.is_global() && service.schedule.is_none() && self.desired == 0
+    }
+
+    /// Whether more is wrong than a slow start that may still succeed.
+    pub(crate) fn has_error(&self) -> bool {
+        self.failure.is_some()
+            || self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow)
+    }
+
     fn rate_health(&self, service: &Service) -> Health {
-        let has_error = self.fault.as_ref().is_some_and(|fault| fault.kind != FaultKind::Slow);
+        let has_error = self.has_error();
         let is_idle = is_scheduled(&service.current.spec) && self.completed >= self.desired;
 
         match service.update.as_ref().map(|update| update.state) {
             _ if failed_run(service).is_some() => Health::Degraded,
             _ if is_idle && is_suspended(service) => Health::Suspended,
             _ if is_idle => Health::Scheduled,
+            _ if self.lacks_node(service) && has_error => Health::Down,
             _ if self.desired == 0 => Health::Stopped,
             _ if self.completed >= self.desired => Health::Complete,
             _ if self.unhealthy > 0 => Health::Degraded,

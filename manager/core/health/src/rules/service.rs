@@ -2,8 +2,8 @@
 
 use super::rollbacks::{RollbackOffer, offer_rollback};
 use crate::{
-    Health, Observations, Problem, ProgressQuery, Reason, Repair, RepairAction, Selection,
-    ServiceTally, has_container, health_output, judge_service,
+    Health, Observations, Problem, Reason, Repair, RepairAction, ServiceTally, has_container,
+    health_output,
     last_step::find_last_step,
     node_name,
     reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
@@ -14,9 +14,9 @@ use swarm_data::volumes::volume_uses;
 use swarm_specs::predicates::{ended_by_itself, is_unschedulable, last_end};
 use swarm_state::{Service, State, Task};
 use swarm_types::{
-    CauseKind, NodeId, Severity, Timestamp, UpdateState, UpdateStatus,
+    CauseKind, NodeId, Severity, UpdateState, UpdateStatus,
     causes::Filter,
-    deploy::{Outcome, ServicePhase},
+    deploy::{Outcome, ProgressCause, ServicePhase, ServiceProgress},
 };
 
 /// An automatic rollback stays a problem for this long, so that the author of the update notices
@@ -27,16 +27,16 @@ const PLAN_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
     let tally = &inputs.tally.services[&service.id];
-    let mode = &service.current.spec.mode;
-    let lacks_node = mode.is_global()
-        && service.schedule.is_none()
-        && tally.desired == 0
-        && inputs.now.since(service.updated_at) > PLAN_GRACE;
+    let lacks_node = tally.lacks_node(service) && inputs.now.since(service.updated_at) > PLAN_GRACE;
     if tally.health >= Health::Complete && !lacks_node {
         return None;
     }
 
-    let of_tasks = tally.fault.as_ref().map(|fault| describe_fault(inputs, service, tally, fault));
+    let of_tasks = match (&tally.fault, &tally.failure) {
+        (Some(fault), _) => Some(describe_fault(inputs, service, tally, fault)),
+        (None, Some(verdict)) => describe_failure(service, verdict),
+        (None, None) => None,
+    };
     let of_update = describe_update(inputs, service);
     match (of_tasks, of_update) {
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
@@ -45,7 +45,7 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
         (None, Some(update)) if !lacks_node => Some(Problem { is_update_only: true, ..update }),
         (_, Some(update)) => Some(update),
         (Some(tasks), None) => Some(tasks),
-        (None, None) if lacks_node => Some(describe_missing_node(service, inputs.now)),
+        (None, None) if lacks_node => Some(describe_missing_node(inputs, service, tally)),
         (None, None) => None,
     }
 }
@@ -113,7 +113,7 @@ fn describe_fault(
         Some(failure) if *kind != FaultKind::Unhealthy => failure.at,
         _ => began_at,
     };
-    let is_only_slow = *kind == FaultKind::Slow && !has_failed(inputs, service);
+    let is_only_slow = !tally.has_error();
     let problem = Problem {
         severity: if lacks_tasks && !is_only_slow { Severity::Error } else { Severity::Warning },
         task_id: has_container(task).then_some(task.id),
@@ -138,11 +138,19 @@ fn describe_fault(
     offer_rollback(problem, RollbackOffer::of_service(inputs, service))
 }
 
-/// Whether a command that waits for the service has given up.
-fn has_failed(inputs: &Observations<'_>, service: &Service) -> bool {
-    let since = Timestamp::default();
-    let query = ProgressQuery { selection: Selection::CurrentSpec, since, now: inputs.now };
-    judge_service(inputs.view, service, query).phase == ServicePhase::Failed
+/// Shows a failed verdict for which no slot has a fault. The tasks run, so it is a warning.
+fn describe_failure(service: &Service, verdict: &ServiceProgress) -> Option<Problem> {
+    let name = &service.current.spec.name;
+    let title = match verdict.cause? {
+        ProgressCause::PortTaken => format!("{name} does not get all its connections"),
+        ProgressCause::ReloadFailed => format!("{name} has not reloaded its files"),
+        _ => return None,
+    };
+
+    Some(Problem {
+        task_id: verdict.failed_task,
+        ..Problem::of_service(service, service.updated_at, title, &verdict.message, &verdict.repair)
+    })
 }
 
 /// Returns the node of the task's data, if the task waits because that node is not available.
@@ -169,16 +177,18 @@ fn measure_outage(tally: &ServiceTally, kind: FaultKind) -> u32 {
 }
 
 /// A global service has no waiting task that could explain this.
-fn describe_missing_node(service: &Service, now: Timestamp) -> Problem {
+fn describe_missing_node(
+    inputs: &Observations<'_>,
+    service: &Service,
+    tally: &ServiceTally,
+) -> Problem {
     let title = format!("{} runs on no node", service.current.spec.name);
-    let advice = CHANGE_CONSTRAINTS;
-    Problem::of_service(
-        service,
-        now,
-        title,
-        "No ready and active node is suitable for this global service.",
-        advice,
-    )
+    let cause = "No ready and active node is suitable for this global service.";
+
+    Problem {
+        severity: if tally.has_error() { Severity::Error } else { Severity::Warning },
+        ..Problem::of_service(service, inputs.now, title, cause, CHANGE_CONSTRAINTS)
+    }
 }
 
 fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {

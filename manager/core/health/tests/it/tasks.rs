@@ -4,7 +4,8 @@ use crate::world::{DAY, START, World, at};
 use swarm_health::{CleanExit, Health, Reason, Tally};
 use swarm_state::{Object, Service, Task};
 use swarm_types::{
-    CauseKind, RestartCondition, TaskState, UpdateState, UpdateStatus, causes::Filter,
+    CauseKind, PortConfig, PortProtocol, RestartCondition, TaskState, UpdateState, UpdateStatus,
+    causes::{Filter, TakenPort},
     readiness::READY_TIMEOUT_LABEL,
 };
 
@@ -82,6 +83,37 @@ fn a_port_that_opens_after_the_timeout_ends_the_problem() {
     });
 
     assert_eq!(world.report(700), "");
+}
+
+#[test]
+fn an_old_task_gets_the_whole_timeout_for_its_port_after_a_restart_in_place() {
+    let (world, _) = world_with_task(TaskState::Running, |task| {
+        task.running_since = Some(START);
+        let restarted = swarm_fixtures::healed(swarm_fixtures::crashed(task.status.clone()));
+        task.record_status(swarm_fixtures::listening(81, 80, restarted), at(DAY));
+    });
+
+    assert_eq!(world.report(DAY + 609), "Warning tasks: shop_web runs 0 of 1 task");
+    assert_eq!(world.report(DAY + 610), OUTAGE);
+}
+
+#[test]
+fn a_port_of_another_program_degrades_a_service_whose_tasks_run() {
+    let (mut world, mut web) = world_with_task(TaskState::Running, |task| {
+        task.running_since = Some(START);
+    });
+    let id = web.id;
+    web.endpoint.ports = vec![PortConfig { published_port: 8080, ..PortConfig::default() }];
+    world.put(Object::Service(web.into()));
+
+    let mut node = world.node("n2");
+    let taken = TakenPort { protocol: PortProtocol::Tcp, port: 8080, program: None };
+    node.causes.taken_ports.push(taken);
+    world.put(Object::Node(node.into()));
+
+    assert_eq!(world.report(60), "Warning tasks: shop_web does not get all its connections");
+    world.assert_cause(60, "answers on port 8080/tcp of node n2");
+    assert_eq!(Tally::new(&world.admin(), at(60)).services[&id].health, Health::Degraded);
 }
 
 #[test]

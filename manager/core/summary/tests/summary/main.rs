@@ -5,5 +5,6 @@ mod alerts;
 mod pages;
 mod problems;
 mod secrets;
+mod verdicts;
 mod workloads;
 mod world;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 use swarm_access::{Principal, View, resolve};
 use swarm_data::volumes::{record_search, volumes_to_search};
 use swarm_engine_api::Query;
@@ -126,18 +126,20 @@ impl World {
         let has_run = task
             .running_since
             .is_some_and(|since| self.now.since(since).as_secs() >= self.run_seconds);
-        let (state, err) =
-            match &*self.view.state.spec(task.spec)?.template.container_spec.as_ref()?.image {
-                _ if !is_desired(task) => (TaskState::Shutdown, ""),
-                "missing" => (
-                    TaskState::Rejected,
-                    "manifest unknown: No such image: missing (pull failed: manifest unknown)",
-                ),
-                "huge" => (TaskState::Preparing, ""),
-                "crash" if has_run => (TaskState::Failed, self.error?),
-                "exit" if has_run => (TaskState::Complete, ""),
-                _ => (task.desired_state.min(TaskState::Running), ""),
-            };
+        let image = &*self.view.state.spec(task.spec)?.template.container_spec.as_ref()?.image;
+        let (state, err) = match image {
+            _ if !is_desired(task) => (TaskState::Shutdown, ""),
+            "missing" => (
+                TaskState::Rejected,
+                "manifest unknown: No such image: missing (pull failed: manifest unknown)",
+            ),
+            // Admission refuses a spec with a missing secret, so only a node can lack one.
+            "no-secret" => (TaskState::Rejected, "the node lacks the secret key"),
+            "huge" => (TaskState::Preparing, ""),
+            "crash" if has_run => (TaskState::Failed, self.error?),
+            "exit" if has_run => (TaskState::Complete, ""),
+            _ => (task.desired_state.min(TaskState::Running), ""),
+        };
         let container_status =
             Some(ContainerStatus { container_id: "c0ffee".into(), ..ContainerStatus::default() });
         if state <= task.status.state {
@@ -153,6 +155,7 @@ impl World {
                 .clone()
                 .into_field()
                 .filter(|_| matches!(state, TaskState::Failed | TaskState::Complete)),
+            listening: if state == TaskState::Running { read_sockets(image) } else { None },
             timestamp: self.now,
             ..TaskStatus::default()
         };
@@ -209,6 +212,18 @@ impl World {
     pub(crate) fn problem_text(&self, query: &str) -> String {
         columns(&self.problems(query), "Title Cause").join("\n")
     }
+}
+
+/// Only these images need a port, which is 81.
+fn read_sockets(image: &str) -> Option<Box<readiness::Listening>> {
+    let sockets = match image {
+        "wrong-port" => BTreeSet::from([SocketAddr::from(([0_u8; 4], 80))]),
+        "hang" => BTreeSet::new(),
+        _ => return None,
+    };
+
+    let rule = readiness::PortRule { published: [81].into(), ..Default::default() };
+    Some(Box::new(rule.judge(&sockets)))
 }
 
 pub(crate) fn replicas(count: u64) -> Value {
