@@ -2,7 +2,7 @@
 
 use crate::cli::Cli;
 use crate::color;
-use crate::command_line::{Invocation, PositionalArgs};
+use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
 use crate::output::{escape_control, print_line, print_raw, stdout_has_colors};
 use crate::render::list::{ListFormatArgs, ago, capitalized, choose_format, print_rows};
@@ -19,6 +19,28 @@ const FORMATS: Formats = Formats {
     raw_quiet: None,
     quiet: "{{.Revision}}",
 };
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct DiffArgs {
+    #[command(flatten)]
+    values: ValueFlags,
+    #[arg(hide = true)]
+    args: Vec<String>,
+}
+
+#[derive(clap::Args, Debug)]
+pub(crate) struct ValueFlags {
+    /// Show the values that may be a password, such as those of variables
+    #[arg(long, boolean_flag())]
+    show_values: Option<bool>,
+}
+
+impl ValueFlags {
+    /// Returns the parameter without which the manager hides those values.
+    pub(crate) fn to_query(&self) -> String {
+        format!("show-values={}", self.show_values.unwrap_or(false))
+    }
+}
 
 /// `kind` is `stack` or `service`.
 pub(crate) async fn history(
@@ -63,7 +85,7 @@ pub(crate) async fn history(
 /// the one before it.
 pub(crate) async fn diff(
     kind: &str,
-    args: &PositionalArgs,
+    args: &DiffArgs,
     invocation: &Invocation,
     cli: &Cli,
 ) -> CliResult {
@@ -72,7 +94,7 @@ pub(crate) async fn diff(
         _ => return Err(invocation.wrong_args("requires at least 1 and at most 3 arguments")),
     };
 
-    let mut query = Vec::new();
+    let mut query = vec![args.values.to_query()];
     for (parameter, text) in ["from", "to"].into_iter().zip(numbers) {
         let invalid = |_| {
             CliError::new(format!(

@@ -94,8 +94,8 @@ pub(crate) enum ServiceCommand {
     #[command(override_usage = "[OPTIONS] SERVICE")]
     History(ListFormatArgs),
     /// Compare two revisions of a service
-    #[command(override_usage = "SERVICE [FROM [TO]]")]
-    Diff(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] SERVICE [FROM [TO]]")]
+    Diff(revisions::DiffArgs),
     /// Remove one or more services
     #[command(override_usage = "[OPTIONS] SERVICE [SERVICE...]", alias = "remove")]
     Rm(RmArgs),

@@ -62,8 +62,8 @@ pub(crate) enum StackCommand {
     #[command(override_usage = "[OPTIONS] STACK")]
     History(ListFormatArgs),
     /// Compare two revisions of a stack, by default the last two
-    #[command(override_usage = "STACK [FROM [TO]]")]
-    Diff(PositionalArgs),
+    #[command(override_usage = "[OPTIONS] STACK [FROM [TO]]")]
+    Diff(revisions::DiffArgs),
     /// Return a stack to an earlier revision
     #[command(override_usage = "[OPTIONS] STACK", after_help = "swarm stack rollback --to 3 shop")]
     Rollback(RollbackArgs),

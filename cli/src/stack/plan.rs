@@ -6,7 +6,7 @@ use super::saved_plan::SavedPlan;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
 use crate::output::{print_line, print_to_stderr, warn};
-use crate::revisions::print_changes;
+use crate::revisions::{ValueFlags, print_changes};
 use anstyle::Style;
 use std::path::PathBuf;
 use swarm_client::paths;
@@ -19,6 +19,8 @@ const HAS_CHANGES: u8 = 2;
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     request: RequestFlags,
+    #[command(flatten)]
+    values: ValueFlags,
     /// Format of the output ("text", "json") (default "text")
     #[arg(long, value_name = "string", value_parser = parse_format)]
     format: Option<PlanFormat>,
@@ -45,7 +47,8 @@ fn parse_format(text: &str) -> Result<PlanFormat, &'static str> {
 
 pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     let prepared = args.request.prepare(name, false, cli).await?;
-    let plan: StackPlan = endpoint::post(&paths::plan_stack(name), &prepared.request, cli).await?;
+    let plan_path = format!("{}?{}", paths::plan_stack(name), args.values.to_query());
+    let plan: StackPlan = endpoint::post(&plan_path, &prepared.request, cli).await?;
 
     match args.format.unwrap_or(PlanFormat::Text) {
         PlanFormat::Text => print_text(&plan, name)?,

@@ -15,6 +15,7 @@ use swarm_client::paths;
 use swarm_compose::{Dialect, SecretSource, read_variable};
 use swarm_files::beneath::{OutputFile, read_input, read_input_text};
 use swarm_types::deploy::{DeployRequest, ObjectChange, StackPlan};
+use swarm_types::private_values::hide_values;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -82,7 +83,7 @@ impl SavedPlan {
         flags: &RequestFlags,
         cli: &Cli,
     ) -> CliResult<DeployRequest> {
-        let Self { stack, changes, mut request, secret_sources, needs_registry_auth } = self;
+        let Self { stack, mut changes, mut request, secret_sources, needs_registry_auth } = self;
         for secret in &mut request.stack.secrets {
             if let Some(source) = secret_sources.get(&secret.name) {
                 secret.data = read_secret(source)
@@ -100,7 +101,8 @@ impl SavedPlan {
         }
 
         let base = request.base.take();
-        let current: StackPlan = endpoint::post(&paths::plan_stack(&stack), &request, cli).await?;
+        let mut current: StackPlan =
+            endpoint::post(&paths::plan_stack(&stack), &request, cli).await?;
         if base != Some(current.base) {
             return Err(format!(
                 "stack {stack} has changed since the plan was made: run 'swarm stack plan' again"
@@ -109,6 +111,9 @@ impl SavedPlan {
         }
         CliError::join(current.errors.into_iter().map(CliError::new).collect())?;
 
+        // Only one of the plans may show values. The base and the saved request already fix them.
+        hide_values(&mut changes);
+        hide_values(&mut current.changes);
         if let Some(change) = find_unmatched(&current.changes, &changes)
             .or_else(|| find_unmatched(&changes, &current.changes))
         {

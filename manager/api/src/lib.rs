@@ -32,6 +32,7 @@ mod endpoints;
 mod node_access;
 mod port;
 mod serve;
+mod shown_values;
 mod summarizer;
 
 // One folder for each subject, with its handlers.

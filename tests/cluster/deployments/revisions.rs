@@ -55,7 +55,7 @@ pub(super) fn saved_plan_applies_or_is_refused(cluster: &Cluster) -> Result<()> 
     )?;
     stack.docker("service update --detach --label-add by=hand plan_web")?.ok()?;
     apply()?.fails_with("has changed since the plan")?;
-    expect_exit(&plan()?, 2, &["- Labels.by: hand"])?;
+    expect_exit(&plan()?, 2, &["- Labels.by: <redacted>"])?;
     apply()?.ok()?;
     expect_web(&stack, "2 second")?;
     expect_exit(&plan()?, 0, &[])?;

@@ -14,6 +14,7 @@ pub mod host_access;
 pub mod members;
 pub mod placement;
 pub(crate) mod port_handover;
+pub(crate) mod private_labels;
 pub mod readiness;
 pub mod restart;
 pub mod schedule;
@@ -30,6 +31,7 @@ use crate::{
 };
 use canary::{CANARY_AUTO_LABEL, CANARY_LABEL, CANARY_SHARE_LABEL, CanaryPolicy};
 use host_access::HostOption;
+use private_labels::shown_label_value;
 
 /// Names the signal that follows a new version of a secret or config. The tasks then keep running.
 pub const RELOAD_LABEL: &str = "swarm.reload";
@@ -405,7 +407,10 @@ const fn route_label(name: &'static str) -> Label {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value {value:?} of the label {name}: expected {expected}")]
+#[error(
+    "invalid value {:?} of the label {name}: expected {expected}",
+    shown_label_value(.name, .value)
+)]
 pub struct MalformedLabel {
     pub name: &'static str,
     pub value: String,

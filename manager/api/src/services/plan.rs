@@ -1,6 +1,6 @@
 //! Admits an update and discards it, to learn what it changes.
 
-use crate::Context;
+use crate::{Context, shown_values::hide_unless_requested};
 use http::StatusCode;
 use swarm_access::View;
 use swarm_admission::{
@@ -34,5 +34,6 @@ pub(crate) fn plan(context: &Context, request: &ApiRequest, view: &View) -> ApiR
         .extend(forecast.filter(|line| warning.as_ref().is_none_or(|known| !known.contains(line))));
     plan.warnings.extend(warning);
 
+    hide_unless_requested(request, &mut plan.changes)?;
     json(StatusCode::OK, &plan)
 }

@@ -1,7 +1,9 @@
 //! Handles the history of a service.
 
 use super::respond_to_update;
-use crate::{Context, volumes::project_survey::check_new_writers};
+use crate::{
+    Context, shown_values::hide_unless_requested, volumes::project_survey::check_new_writers,
+};
 use http::StatusCode;
 use std::sync::Arc;
 use swarm_access::View;
@@ -31,7 +33,9 @@ pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
     let from = parse_number(request, "from")?;
     let to = parse_number(request, "to")?;
 
-    json(StatusCode::OK, &diff_service_revisions(view, service, from, to)?)
+    let mut changes = diff_service_revisions(view, service, from, to)?;
+    hide_unless_requested(request, &mut changes)?;
+    json(StatusCode::OK, &changes)
 }
 
 pub(crate) fn inspect_rollback(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

@@ -2,7 +2,7 @@
 //! missing one get the same response.
 
 use super::policies::not_found;
-use crate::Context;
+use crate::{Context, shown_values::hide_unless_requested};
 use http::StatusCode;
 use swarm_access::View;
 use swarm_admission::{
@@ -30,7 +30,10 @@ pub(crate) fn list(_: &Context, request: &ApiRequest, view: &View) -> ApiResult 
 pub(crate) fn diff(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {
     let from = parse_number(request, "from")?;
     let to = parse_number(request, "to")?;
-    json(StatusCode::OK, &diff_revisions(view, &request.target, from, to)?)
+
+    let mut changes = diff_revisions(view, &request.target, from, to)?;
+    hide_unless_requested(request, &mut changes)?;
+    json(StatusCode::OK, &changes)
 }
 
 pub(crate) fn source(_: &Context, request: &ApiRequest, view: &View) -> ApiResult {

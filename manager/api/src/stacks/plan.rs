@@ -5,6 +5,7 @@ use crate::{
     Context,
     networks::address_shortage_warnings,
     services::{adopted_mounts::reverted_mount_warnings, taken_ports::PortSurvey},
+    shown_values::hide_unless_requested,
     summaries::run_in_turn,
     volumes::project_survey::{check_new_writers, survey_nodes},
 };
@@ -74,6 +75,8 @@ pub(crate) async fn plan(context: &Context, request: &ApiRequest, view: &View) -
                     .to_owned(),
             );
         }
+
+        hide_unless_requested(&request, &mut plan.changes)?;
         json(StatusCode::OK, &plan)
     })
     .await?

@@ -1,19 +1,21 @@
 //! Compares two specs of a service as an operator reads them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use swarm_access::{REDACTED, View};
+use std::collections::BTreeMap;
+use swarm_access::View;
 use swarm_planner::revisions::canonical_spec;
 use swarm_state::State;
 use swarm_types::{
     Labels, NetworkId, STACK_LABEL, ServiceSpec,
+    access::Right,
     deploy::{FieldChange, PayloadVersions, diff_fields},
+    private_values::hide_field_values,
 };
 
 /// A spec, and the versions of its secrets and configs.
 type VersionedSpec<'a> = (&'a ServiceSpec, &'a PayloadVersions);
 
-/// Ignores how a client writes the same settings, and shows names instead of ids. Of a value that
-/// the view hides, it only names the field.
+/// Ignores how a client writes the same settings, and shows names instead of ids. A client without
+/// the right `env` gets no value that may be a password, even on request.
 #[must_use]
 pub fn diff_services(
     view: &View,
@@ -21,23 +23,11 @@ pub fn diff_services(
     new: VersionedSpec<'_>,
 ) -> Vec<FieldChange> {
     let specs = [old.0, new.0].map(|spec| without_ids(&view.state, spec));
-    let mut shown = specs.clone();
-    shown.iter_mut().for_each(|spec| view.redact(&mut spec.task_template));
-
-    let mut changes = diff_fields(&shown[0], &shown[1]);
+    let mut changes = diff_fields(&specs[0], &specs[1]);
     changes.iter_mut().for_each(add_units);
 
-    if shown != specs {
-        let mut hidden: BTreeSet<_> =
-            diff_fields(&specs[0], &specs[1]).into_iter().map(|change| change.path).collect();
-        for change in &changes {
-            hidden.remove(&change.path);
-        }
-        changes.extend(hidden.into_iter().map(|path| FieldChange {
-            path,
-            old: Some(REDACTED.to_owned()),
-            new: Some(REDACTED.to_owned()),
-        }));
+    if !view.principal.rights.has(Right::Env) {
+        changes.iter_mut().for_each(hide_field_values);
     }
 
     // This label only repeats the tag.
@@ -64,8 +54,7 @@ const ROUTINE_FIELDS: [&str; 8] = [
     "TaskTemplate.Placement.Platforms",
 ];
 
-/// Lists what a new service runs and reaches. It hides the values of the environment, because a
-/// first plan would print all into a CI log.
+/// Lists what a new service runs and reaches.
 pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChange> {
     let labels = Labels::from_iter(
         spec.labels.get(STACK_LABEL).map(|stack| (STACK_LABEL.to_owned(), stack.clone())),
@@ -73,17 +62,8 @@ pub(crate) fn list_new_fields(view: &View, spec: &ServiceSpec) -> Vec<FieldChang
     let mut empty = ServiceSpec::default();
     empty.task_template.container_spec.get_or_insert_default().labels = labels;
 
-    let mut spec = spec.clone();
-    for variable in
-        spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.env)
-    {
-        if let Some(at) = variable.find('=') {
-            variable.replace_range(at + 1.., REDACTED);
-        }
-    }
-
     let mut fields =
-        diff_services(view, (&empty, &PayloadVersions::new()), (&spec, &PayloadVersions::new()));
+        diff_services(view, (&empty, &PayloadVersions::new()), (spec, &PayloadVersions::new()));
     fields.retain(|field| !ROUTINE_FIELDS.iter().any(|routine| field.path.starts_with(routine)));
     as_added(fields)
 }

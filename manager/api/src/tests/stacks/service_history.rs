@@ -39,14 +39,14 @@ async fn only_a_changed_spec_is_a_revision_and_a_rollback_keeps_the_count() {
         allowed(deployer.get(&format!("{PATH}/history")).await)[0]["CreatedBy"],
         "shop-deployer"
     );
-    let diff = allowed(deployer.get(&format!("{PATH}/diff?from=1")).await);
+    let diff = allowed(deployer.get(&format!("{PATH}/diff?from=1&show-values=true")).await);
     assert_eq!(
         diff[0]["Fields"],
         json!([{"Path": "TaskTemplate.ContainerSpec.Env", "Old": null, "New": "KEY=value-2"}])
     );
     let viewer = Client::user(&world, UserRole::Viewer, Some("shop")).await;
-    let diff = allowed(viewer.get(&format!("{PATH}/diff")).await).to_string();
-    assert!(diff.contains("Env") && !diff.contains("value-"), "{diff}");
+    let diff = allowed(viewer.get(&format!("{PATH}/diff?show-values=true")).await).to_string();
+    assert!(diff.contains("KEY=") && !diff.contains("value-"), "{diff}");
 
     assert_eq!(restore(&deployer, "to=9").await.0, StatusCode::NOT_FOUND);
     assert!(message(&restore(&deployer, "to=2&version=1").await.1).contains("out of sequence"));

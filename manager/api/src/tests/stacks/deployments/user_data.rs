@@ -389,8 +389,10 @@ networks: {default: {attachable: true}}";
     let request = request_of(&admin, TEXT).await;
     let plan = json!(plan_of(&admin, &request).await.changes).to_string();
     assert!(plan.contains("Attachable") && !plan.contains("private"), "{plan}");
+    let plan = allowed(admin.post("/swarm/stacks/shop/plan?show-values=true", &request).await);
     allowed(admin.post(DEPLOY, &request).await);
-    for shown in [plan, allowed(admin.get("/swarm/stacks/shop/diff").await).to_string()] {
+    let diff = allowed(admin.get("/swarm/stacks/shop/diff?show-values=true").await);
+    for shown in [plan["Changes"].to_string(), diff.to_string()] {
         assert!(
             ["run-me", "/etc", "SYS_ADMIN", "KEY=", "swarm.api", "node.role==manager"]
                 .iter()
