@@ -118,7 +118,7 @@
         <h3>What will change</h3>
         {#if preview?.refusal}<p class="notice bad" role="alert"><Prose text={preview.refusal} /></p>{/if}
         {#if preview?.changes}<Changes changes={preview.changes} />{/if}
-        {#if preview?.objects}<ObjectChanges objects={preview.objects} />{/if}
+        {#if preview?.objects}<ObjectChanges objects={preview.objects} fetchValues={preview.fetchValues} />{/if}
         <p class="muted" aria-live="polite">
           {#if preview}<Prose text={preview.effect ?? (isPlanning ? "Planning…" : "")} />{:else}{hint}{/if}
         </p>

@@ -41,6 +41,8 @@ export interface Preview {
   changes?: Change[];
   /** Takes the place of `changes` if the manager has computed them. */
   objects?: ObjectChange[];
+  /** Returns `objects` with the values that may be a password. */
+  fetchValues?: () => Promise<ObjectChange[]>;
   /** The reason for which the manager would refuse the change. It disables the confirmation. */
   refusal?: string;
   effect?: string;

@@ -30,11 +30,13 @@ export async function deployStack(draft: Draft): Promise<Action> {
   if (draft.foreignAuthor) warnings.unshift(`The text comes from ${draft.foreignAuthor}, and you deploy it with your own rights.`);
   const body = { Stack, Prune: prunes, Rollback: rollsBackStack ? "stack" : "service", Source } as const;
   const plan = await call("post", "/swarm/stacks/{id}/plan", { id: name, body });
+  const planWithValues = () => call("post", "/swarm/stacks/{id}/plan", { id: name, query: { "show-values": true }, body });
   return {
     title: `Deploy ${name}`,
     verb: "Deploy",
     preview: () => ({
       ...previewPlan(plan, "The managers carry out the deployment, also if you close this page.", warnings),
+      fetchValues: async () => (await planWithValues()).Changes,
       command: command(
         "stack deploy -c FILE --resolve-image changed",
         prunes ? "--prune" : [],

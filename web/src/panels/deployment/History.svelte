@@ -21,6 +21,8 @@
   const to = $derived(Number(route.param("to")) || numbers[0]);
   const from = $derived(Number(route.param("from")) || (numbers.find((number) => number < to) ?? to));
   const restore = (number: number) => openAction((kind === "stack" ? restoreStack : restoreService)(name, number));
+  const compare = (showsValues: boolean) =>
+    call("get", `/swarm/${kind}s/{id}/diff`, { id: name, query: { from, to, "show-values": showsValues } });
 
   let comparison = $state<HTMLElement>();
 
@@ -81,10 +83,14 @@
       <h2 class="grow nowrap">Changes</h2>
       <div class="row nowrap">{@render choice("from", from)}{@render choice("to", to)}</div>
     </header>
-    {#await call("get", `/swarm/${kind}s/{id}/diff`, { id: name, query: { from, to } })}
+    {#await compare(false)}
       <Skeleton />
     {:then objects}
-      {#if objects.length}<div class="padded"><ObjectChanges {objects} /></div>{:else}<Empty title="No visible difference" />{/if}
+      {#if objects.length}
+        <div class="padded"><ObjectChanges {objects} fetchValues={can("env") ? () => compare(true) : undefined} /></div>
+      {:else}
+        <Empty title="No visible difference" />
+      {/if}
     {:catch error}
       <Empty isError title="This could not be loaded" text={messageOf(error)} />
     {/await}
