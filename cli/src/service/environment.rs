@@ -84,20 +84,18 @@ mod tests {
     }
 
     #[test]
-    fn invalid_files_fail_with_docker_messages() {
+    fn the_error_of_an_invalid_file_names_the_line_and_quotes_nothing() {
         assert_eq!(
             parse("=x"),
-            Err("poorly formatted environment: no variable name on line '=x'".into())
+            Err("poorly formatted environment: no variable name on line 1 of f".into())
         );
         assert_eq!(
             parse("a b=x"),
-            Err("poorly formatted environment: variable 'a b' contains whitespaces".into())
+            Err("poorly formatted environment: the variable on line 1 of f contains whitespaces"
+                .into())
         );
         let bytes =
             env_file::variables("f", b"A=1\nB=\xff", &lookup).expect_err("the file is not UTF-8");
-        assert_eq!(
-            bytes.to_string(),
-            "env file f contains invalid utf8 bytes at line 2: [66 61 255]"
-        );
+        assert_eq!(bytes.to_string(), "env file f contains invalid utf8 bytes at line 2");
     }
 }

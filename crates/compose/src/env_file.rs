@@ -4,12 +4,12 @@
 use crate::Lookup;
 
 /// Returns the `KEY=VALUE` entries in order. A bare key takes its value from `lookup`. `path`
-/// appears only in error messages.
+/// appears only in error messages. They quote no line, because it may hold a password.
 pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<String>, String> {
     let text = swarm_text::decode(bytes).map_err(|_| describe_invalid_line(path, bytes))?;
 
     let mut variables = Vec::new();
-    for line in text.split('\n') {
+    for (line, number) in text.split('\n').zip(1_usize..) {
         let line = line.strip_suffix('\r').unwrap_or(line);
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
@@ -18,11 +18,14 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
 
         let name = line.split('=').next().unwrap_or_default();
         if name.is_empty() {
-            return Err(format!("poorly formatted environment: no variable name on line '{line}'"));
+            return Err(format!(
+                "poorly formatted environment: no variable name on line {number} of {path}"
+            ));
         }
         if name.contains([' ', '\t']) {
             return Err(format!(
-                "poorly formatted environment: variable '{name}' contains whitespaces"
+                "poorly formatted environment: the variable on line {number} of {path} contains \
+                 whitespaces"
             ));
         }
 
@@ -38,12 +41,10 @@ pub fn variables(path: &str, bytes: &[u8], lookup: Lookup<'_>) -> Result<Vec<Str
     Ok(variables)
 }
 
-/// Returns Docker's message for the first line that is not UTF-8.
+/// Names the first line that is not UTF-8.
 fn describe_invalid_line(path: &str, bytes: &[u8]) -> String {
     let mut lines = bytes.split(|byte| *byte == b'\n').zip(1_usize..);
-    let (line, number) = lines.find(|(line, _)| str::from_utf8(line).is_err()).unwrap_or_default();
+    let (_, number) = lines.find(|(line, _)| str::from_utf8(line).is_err()).unwrap_or_default();
 
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let shown: Vec<String> = line.iter().map(u8::to_string).collect();
-    format!("env file {path} contains invalid utf8 bytes at line {number}: [{}]", shown.join(" "))
+    format!("env file {path} contains invalid utf8 bytes at line {number}")
 }

@@ -498,7 +498,7 @@ impl TemplateContext {
             let Some((key, value)) = entry.split_once('=') else {
                 continue;
             };
-            let field = || format!("expanding env {entry:?}");
+            let field = || format!("expanding env {key:?}");
             let value = self.text(value).map_err(at("env", field))?;
             *entry = format!("{key}={value}");
         }
@@ -518,13 +518,13 @@ impl TemplateContext {
         let Some(options) = &mut mount.volume_options else {
             return Ok(());
         };
-        for text in options.labels.values_mut() {
-            let field = || format!("expanding volume label {text:?}");
+        for (name, text) in &mut options.labels {
+            let field = || format!("expanding volume label {name:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
         }
-        for text in options.driver_config.iter_mut().flat_map(|driver| driver.options.values_mut())
+        for (name, text) in options.driver_config.iter_mut().flat_map(|driver| &mut driver.options)
         {
-            let field = || format!("expanding volume driver option {text:?}");
+            let field = || format!("expanding volume driver option {name:?}");
             *text = self.text(text).map_err(at("mounts", field))?;
         }
         Ok(())

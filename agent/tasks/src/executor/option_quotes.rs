@@ -4,9 +4,14 @@
 //! "tcp://me:hunter2@host:x": invalid port`. After the mark, the managers hide that text from a
 //! viewer, also where an update repeats it. A driver may decode, escape or cut a value, so the
 //! request decides about the mark, and a search for the value would not do.
+//!
+//! The error also reaches the agent's log and the output of a deployment. So no reader gets a login
+//! that is recognizable as one.
 
 use super::{ContainerConfig, ExecutorError, TaskError};
-use swarm_types::{CauseKind, Driver, Mount, TaskSpec, access::OPTION_QUOTE};
+use swarm_types::{
+    CauseKind, Driver, Mount, TaskSpec, access::OPTION_QUOTE, private_values::hide_logins,
+};
 
 /// Takes the response to the creation of a container or of its volume, which checks all options.
 pub(super) fn mark_creation(error: ExecutorError, config: &ContainerConfig) -> ExecutorError {
@@ -31,7 +36,12 @@ pub(crate) fn mark_start(error: TaskError, template: &TaskSpec) -> TaskError {
 
 /// Takes any error that ends a task. The engine keeps the error of a start with the container, and
 /// an agent that has restarted meanwhile reads it as the detail of an exit.
-pub(crate) fn mark_exit(error: TaskError, template: &TaskSpec) -> TaskError {
+pub(crate) fn mark_exit(mut error: TaskError, template: &TaskSpec) -> TaskError {
+    error.text = hide_logins(&error.text);
+    if let CauseKind::Exit { detail, .. } = &mut error.kind {
+        *detail = hide_logins(detail);
+    }
+
     match &error.kind {
         CauseKind::Exit { detail, .. } if !detail.is_empty() => mark_start(error, template),
         _ => error,
@@ -66,6 +76,18 @@ mod tests {
 
             assert_eq!(error.text.starts_with(OPTION_QUOTE), is_marked, "{driver}");
         }
+    }
+
+    #[test]
+    fn the_error_that_ends_a_task_has_no_login() {
+        let detail = "dial tcp://me:hunter2@host failed";
+        let kind = CauseKind::Exit { code: 128, detail: detail.into() };
+        let exit = TaskError { kind, text: format!("exit: {detail}") };
+
+        let error = mark_exit(exit, &TaskSpec::default());
+
+        assert_eq!(error.text, "exit: dial tcp://<redacted>@host failed");
+        assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub fn expand_sample(spec: &ServiceSpec) -> Result<ContainerSpec, String> {
     for entry in &mut container.env {
         let Some((name, value)) = entry.split_once('=') else { continue };
         let value = expand(&mut sample, value)
-            .map_err(|e| format!("expanding env failed: expanding env {entry:?}: {e}"))?;
+            .map_err(|e| format!("expanding env failed: expanding env {name:?}: {e}"))?;
         *entry = format!("{name}={value}");
     }
 

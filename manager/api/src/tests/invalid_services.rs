@@ -308,7 +308,7 @@ async fn invalid_templates_are_rejected() {
         (
             "Env",
             json!(["A={{.Nope}}"]),
-            "expanding env failed: expanding env \"A={{.Nope}}\": template: expansion:1:2: executing \"expansion\" at <.Nope>: can't evaluate field Nope in type *template.Context",
+            "expanding env failed: expanding env \"A\": template: expansion:1:2: executing \"expansion\" at <.Nope>: can't evaluate field Nope in type *template.Context",
         ),
         ("Hostname", json!("{{if}}"), "expanding hostname failed: template: expansion:1:"),
         (

@@ -148,10 +148,7 @@ fn global_tasks_have_their_node_for_a_slot() {
 fn a_bad_template_refuses_the_task_and_names_the_field() {
     let spec = ContainerSpec { env: vec!["A={{.Service.Nope}}".into()], ..image() };
     let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
-    assert!(
-        text.starts_with("expanding env failed: expanding env \"A={{.Service.Nope}}\": template: "),
-        "{text}"
-    );
+    assert!(text.starts_with("expanding env failed: expanding env \"A\": template: "), "{text}");
     assert!(text.contains("Nope"), "{text}");
     let spec = ContainerSpec { env: vec!["A={{.Service.Labels.missing}}".into()], ..image() };
     let text = config(&task(1), &shared(spec)).expect_err("refused").to_string();
