@@ -362,9 +362,7 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
     };
     for (line, expected) in [
         ("deploy -d --compose new", json!(["B=b", "PW=secret"])),
-        ("deploy -d -c ../compose.yaml new", json!(["PW=changeme"])),
         ("deploy -d -c ../compose.yaml old", json!(["PW=secret"])),
-        ("deploy -d --compose=false -c ../compose.yaml old", json!(["PW=changeme"])),
         ("plan --out saved old", json!(["B=b", "PW=secret"])),
         ("deploy -d --plan saved old", json!(["B=b", "PW=secret"])),
     ] {
@@ -378,6 +376,12 @@ fn a_compose_project_is_found_and_read_until_the_flag_is_false() {
     }
     assert_eq!(last_body(&daemon)["Stack"]["Secrets"][0]["Data"], "c2VjcmV0");
     assert!(run("config --compose").out.contains("PW: secret"));
+
+    // Without the flag, the task would get the default in place of the password.
+    for arguments in ["-c ../compose.yaml new", "--compose=false -c ../compose.yaml old"] {
+        let output = run(&format!("deploy -d {arguments}"));
+        assert!(output.code == 1 && output.err.contains(".env defines PW, "), "{output:?}");
+    }
 
     // A link to itself is unreadable also for root.
     std::os::unix::fs::symlink(".env", dir.path().join("below/.env")).expect("writing succeeds");

@@ -14,6 +14,14 @@ pub enum ComposeError {
     Yaml { file: String, reason: String, line: Option<usize> },
     #[error("failed to read {}: line {line}: {reason}", path.display())]
     EnvFile { path: PathBuf, line: usize, reason: String },
+    /// `${PW}` would be empty or have its default, although the file has the password.
+    #[error(
+        "{} defines {}, but only --compose reads that file; pass --compose, or set these \
+         variables yourself",
+        path.display(),
+        names.join(", ")
+    )]
+    UnreadDotEnv { path: PathBuf, names: Vec<String> },
     #[error("unsupported Compose file version: {version}")]
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]

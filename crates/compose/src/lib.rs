@@ -13,7 +13,8 @@
 //! deploy it in turn. An option that Docker ignores is therefore ignored here too, even if services
 //! support it. The exceptions are `depends_on`, `build`, the keys of sidecars, and the keys that
 //! host access allows. Where `docker stack` loses a value, the crate follows Compose and warns
-//! (`load/docker_stack.rs`).
+//! (`load/docker_stack.rs`). Where it drops a key that confines a task (`stack/ignored_keys.rs`) or
+//! a value of `.env`, the crate refuses the file.
 //!
 //! With [`Dialect::Compose`] a file means what it means for Compose instead. Without it, one
 //! warning names all that would differ.

@@ -23,6 +23,8 @@ pub struct Project {
     pub(crate) foreign_variables: BTreeSet<(String, String)>,
     /// With `--compose`, the unset variables including those with a default.
     pub(crate) missing_variables: BTreeSet<String>,
+    /// Without `--compose`, the variables through which each `.env` would change a value.
+    pub(crate) unread_variables: BTreeMap<PathBuf, Vec<String>>,
     /// The keys of the services whose profiles are all off. The tree lacks them.
     pub(crate) disabled_services: BTreeSet<String>,
     pub(crate) version: String,

@@ -432,9 +432,8 @@ fn options_that_docker_ignores_change_no_spec_and_are_named() {
     let volume = "type: volume, target: /a";
     let mount = |fields: &str, options: &str| format!("volumes: [{{{fields}, {options}}}]");
     for (keys, plain, name) in [
-        ("tmpfs: /a".to_owned(), String::new(), "tmpfs"),
         ("network_mode: host".to_owned(), String::new(), "network_mode"),
-        ("security_opt: [no-new-privileges]".to_owned(), String::new(), "security_opt"),
+        ("security_opt: [label=disable]".to_owned(), String::new(), "security_opt"),
         ("oom_score_adj: 3".to_owned(), String::new(), "oom_score_adj"),
         ("pre_start: [{command: a}]".to_owned(), String::new(), "pre_start"),
         ("scale: 2, deploy: {replicas: 3}".to_owned(), "deploy: {replicas: 3}".to_owned(), "scale"),
@@ -443,9 +442,9 @@ fn options_that_docker_ignores_change_no_spec_and_are_named() {
             mount(bind, ""),
             "volumes.bind.create_host_path",
         ),
-        (mount(bind, "bind: {recursive: disabled}"), mount(bind, ""), "volumes.bind.recursive"),
+        (mount(bind, "bind: {recursive: enabled}"), mount(bind, ""), "volumes.bind.recursive"),
         (
-            mount(tmpfs, "tmpfs: {size: 9, mode: 0700}"),
+            mount(tmpfs, "tmpfs: {size: 9, mode: 0777}"),
             mount(tmpfs, "tmpfs: {size: 9}"),
             "volumes.tmpfs.mode",
         ),
@@ -487,12 +486,16 @@ fn the_keys_for_host_access_are_converted_only_where_allowed() {
         ("pid: host, deploy: {labels: {swarm.pid: host}}", "conflicts with the label swarm.pid"),
     ] {
         let text = format!("services: {{a: {{image: x, {keys}}}}}");
-        let ignored = stack(&text).unwrap();
-        assert!(
-            ignored.warnings[0].starts_with("Ignoring unsupported")
-                && !serde_json_of(&ignored.spec).contains(expected),
-            "{keys}"
-        );
+        if keys.starts_with("security_opt") {
+            assert!(error(&text).contains("--host-option security-opt"), "{keys}");
+        } else {
+            let ignored = stack(&text).unwrap();
+            assert!(
+                ignored.warnings[0].starts_with("Ignoring unsupported")
+                    && !serde_json_of(&ignored.spec).contains(expected),
+                "{keys}"
+            );
+        }
         let converted = with(&[&text], |mut project, options| {
             project.host_options = swarm_types::host_access::HostOption::ALL.to_vec();
             project

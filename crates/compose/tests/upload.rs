@@ -160,12 +160,34 @@ fn a_byte_order_mark_is_no_part_of_the_first_variable() {
 fn the_dot_env_of_an_included_file_is_named_without_its_values() {
     let files =
         [("sub/web.yml", "services: {web: {image: 'web:${TAG:-1}'}}"), ("sub/.env", "TAG=hidden")];
-    let diagnostics = convert("include: [sub/web.yml]", &files, &[]).1;
-    assert_eq!(
-        diagnostics[0].message,
-        "Reading the file as `docker stack` does. With --compose, these would differ: TAG from sub/.env"
-    );
+    let error = error_of(convert("include: [sub/web.yml]", &files, &[]));
+    assert!(error.starts_with("sub/.env defines TAG, ") && !error.contains("hidden"), "{error}");
     assert_eq!(convert("include: [sub/web.yml]", &files, &[("TAG", "2")]).1, []);
+}
+
+#[test]
+fn a_value_of_the_dot_env_is_never_skipped() {
+    let files = [(".env", "PW=hidden\nUNUSED=1")];
+    for entry in ["A=${PW}", "A=${PW:-changeme}", "PW"] {
+        let text = format!("services: {{db: {{image: db, environment: ['{entry}']}}}}");
+
+        let error = error_of(convert(&text, &files, &[]));
+
+        assert!(error.starts_with(".env defines PW, "), "{error}");
+        assert!(convert(&text, &files, &[("PW", "own")]).0.is_some());
+        assert!(convert(&text, &files, &[("COMPOSE_DISABLE_ENV_FILE", "1")]).0.is_some());
+        assert!(convert_as(Dialect::Compose, &text, &files, &[]).0.is_some());
+    }
+}
+
+#[test]
+fn a_refused_key_has_its_line() {
+    let text = "services:\n  a: {image: a, network_mode: host}\n  b:\n    image: b\n    network_mode: none";
+
+    let (stack, diagnostics) = convert(text, &[], &[]);
+
+    assert!(stack.is_none());
+    assert_eq!(Vec::from_iter(diagnostics.iter().map(|error| error.line)), [Some(5)]);
 }
 
 #[test]

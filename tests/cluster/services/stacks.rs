@@ -151,13 +151,12 @@ services:
   app:
     image: swarm-test/web:1
     command: echo "a\nb"
-    tmpfs: [/run]
-    security_opt: ['no-new-privileges:true']
+    security_opt: ['label=disable']
     network_mode: host
     ports: ['9001:8080/udp', '9001:8080']
     secrets: [{source: key, target: z}, {source: key, target: a, uid: ''}]
     volumes:
-      - {type: tmpfs, target: /t, tmpfs: {mode: 448}}
+      - {type: tmpfs, target: /t, tmpfs: {mode: 511}}
       - {type: bind, source: /run, target: /b, read_only: true, bind: {create_host_path: true}}
       - {type: volume, target: /v, volume: {nocopy: true}}
     deploy: {resources: {limits: {}, reservations: {cpus: '0'}}}
@@ -167,7 +166,7 @@ secrets: {key: {file: ./key.txt}}
 fn both_clients_deploy_the_same_tasks(cluster: &Cluster) -> Result<()> {
     let path = write_stack_files(cluster, UNTIDY_FILE)?;
     let config = cluster.swarm(1, &["stack", "config", "-c", &path])?;
-    ensure!(config.stderr.contains("network_mode, security_opt, tmpfs"), "{config}");
+    ensure!(config.stderr.contains("network_mode, security_opt, volumes"), "{config}");
     let deploy = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "turns"];
     cluster.swarm(1, &deploy)?.ok()?;
     let first = cluster.wait_running("turns_app", 1, TIMEOUT)?;

@@ -84,14 +84,32 @@ pub fn load_from(
     let result = load_project(working_dir, entered_dir, sources, options, &mut warnings);
 
     let missing_variables = std::mem::take(&mut warnings.missing_variables);
+    let unread_variables = find_unread_variables(&warnings);
     let (warnings, dialect_differences) = warnings.into_messages();
     match result {
-        Ok(project) => Ok(Project { warnings, dialect_differences, missing_variables, ..project }),
+        Ok(project) => Ok(Project {
+            warnings,
+            dialect_differences,
+            missing_variables,
+            unread_variables,
+            ..project
+        }),
         Err(error) => Err(LoadError {
             error,
             warnings: warnings.into_iter().chain(dialect_differences.warning()).collect(),
         }),
     }
+}
+
+/// Omits the profiles, which select services and change no value.
+fn find_unread_variables(warnings: &LoadWarnings) -> BTreeMap<PathBuf, Vec<String>> {
+    let mut unread: BTreeMap<PathBuf, Vec<String>> = BTreeMap::new();
+    for (file, names) in &warnings.dot_env_variables {
+        for name in names.iter().filter(|name| name.as_str() != PROFILES_VARIABLE) {
+            unread.entry(file.clone()).or_default().push(name.clone());
+        }
+    }
+    unread
 }
 
 fn load_project(

@@ -1,5 +1,5 @@
 //! Converts the keys for devices and privileges into labels. A key whose option the caller does not
-//! allow is ignored, with a warning.
+//! allow has no effect, and `ignored_keys` decides between a warning and an error.
 
 use super::context::StackContext;
 use crate::ComposeError;
@@ -69,27 +69,35 @@ pub(super) fn has_key(service: &Node<'_>, name: &str) -> bool {
     find_keys(service).iter().any(|key| key.name == name)
 }
 
-/// Returns the ignored keys of all services, and the line that says what they need.
-pub(super) fn ignored_keys(context: &StackContext<'_>) -> (Vec<String>, Option<String>) {
+/// Returns the names of the service's keys that the caller does not allow.
+pub(super) fn ignored_keys(context: &StackContext<'_>, service: &Node<'_>) -> Vec<String> {
+    find_ignored_keys(context, service).iter().map(|key| key.name.to_owned()).collect()
+}
+
+/// Returns the line that says what the ignored keys of all services need.
+pub(super) fn explain_ignored_keys(context: &StackContext<'_>) -> Option<String> {
     let keys = context
         .section("services")
         .values()
-        .flat_map(|service| find_guarded_keys(context, service));
-    let keys = keys.filter(|key| !context.project.host_options.contains(&key.option));
+        .flat_map(|service| find_ignored_keys(context, service));
     let (names, grants): (BTreeSet<_>, BTreeSet<_>) =
-        keys.map(|key| (key.name.to_owned(), format!("--host-option {}", key.option))).unzip();
-    let names = Vec::from_iter(names);
+        keys.map(|key| (key.name, format!("--host-option {}", key.option))).unzip();
     if names.is_empty() {
-        return (names, None);
+        return None;
     }
 
-    let listed_names = names.join(", ");
+    let names = Vec::from_iter(names).join(", ");
     let grants = Vec::from_iter(grants).join(" ");
-    let hint = format!(
-        "{listed_names}: Effective after `swarm update --host-access=on`, for an admin or a stack \
-         with the grant `{grants}`."
-    );
-    (names, Some(hint))
+    Some(format!(
+        "{names}: Effective after `swarm update --host-access=on`, for an admin or a stack with \
+         the grant `{grants}`."
+    ))
+}
+
+fn find_ignored_keys<'a>(context: &StackContext<'_>, service: &Node<'a>) -> Vec<HostKey<'a>> {
+    let mut keys = find_guarded_keys(context, service);
+    keys.retain(|key| !context.project.host_options.contains(&key.option));
+    keys
 }
 
 pub(super) fn apply_keys(

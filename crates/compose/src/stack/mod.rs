@@ -9,6 +9,7 @@ mod deploy;
 pub(crate) mod environment;
 mod hooks;
 mod host_access;
+mod ignored_keys;
 mod mounts;
 mod networks;
 mod payloads;
@@ -25,7 +26,7 @@ pub use payloads::SecretSource;
 use crate::error::Result;
 use crate::node::Node;
 use crate::value::Value;
-use crate::{LoadOptions, Project};
+use crate::{ComposeError, LoadOptions, Project};
 use context::StackContext;
 use dependencies::DependencyGraph;
 use ports::HostAddressPorts;
@@ -107,8 +108,20 @@ impl Stack {
 }
 
 impl Project {
-    /// Converts the project into the stack `namespace`.
+    /// Converts the project into the stack `namespace`. Fails if the stack would lack a setting
+    /// that protects it.
     pub fn stack(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
+        // This comes first, because an empty variable may cause any other error.
+        if let Some((path, names)) = self.unread_variables.first_key_value() {
+            return Err(ComposeError::UnreadDotEnv { path: path.clone(), names: names.clone() });
+        }
+
+        let stack = self.convert(namespace, load_options)?;
+        unsupported::check_confining_keys(&self.context(namespace, load_options)?)?;
+        Ok(stack)
+    }
+
+    fn convert(&self, namespace: &str, load_options: &LoadOptions<'_>) -> Result<Stack> {
         let context = self.context(namespace, load_options)?;
         unsupported::check(&context)?;
         context.check_distinct_names()?;
@@ -166,7 +179,7 @@ impl Project {
     pub fn ignored_option_warnings(&self, load_options: &LoadOptions<'_>) -> Result<Vec<String>> {
         if load_options.dialect == crate::Dialect::Stack && load_options.interpolate {
             // A conversion records what `--compose` would change, up to its first error.
-            drop(self.stack("s", load_options));
+            drop(self.convert("s", load_options));
         }
         unsupported::warnings(&self.context("", load_options)?)
     }

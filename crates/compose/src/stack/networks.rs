@@ -17,7 +17,7 @@ const IGNORED: [&str; 5] =
 /// They have an effect only with `--compose`, and only on an overlay network.
 const ADDRESS_KEYS: [&str; 2] = ["ipv4_address", "ipv6_address"];
 /// Starts the options of the driver `bridge`.
-const BRIDGE_OPTION: &str = "com.docker.network.bridge.";
+pub(super) const BRIDGE_OPTION: &str = "com.docker.network.bridge.";
 
 /// Returns the `network_mode` that keeps the service off all other networks.
 pub(super) fn exclusive_network<'a>(
@@ -27,32 +27,6 @@ pub(super) fn exclusive_network<'a>(
     let mode = service.get("network_mode")?.value.as_str()?;
     let is_exclusive = matches!(mode, "host" | "none") && context.follows_compose("network_mode");
     is_exclusive.then_some(mode)
-}
-
-/// Rejects a `network_mode` that confines the traffic in Compose and has no effect here.
-///
-/// For example, a service with `container:vpn` would run on the default network, and bypass the
-/// VPN. Without `--compose`, the key only causes a warning, as in Docker.
-fn check_network_mode(context: &StackContext<'_>, service: &Node<'_>) -> Result<()> {
-    let Some(mode) = service.get("network_mode") else { return Ok(()) };
-    if !context.is_compose() {
-        return Ok(());
-    }
-
-    match mode.value.as_str().unwrap_or_default() {
-        // These modes have their effect.
-        "host" | "none" => Ok(()),
-        text if text.starts_with("service:") => Ok(()),
-        // The default bridge confines nothing, and an unset variable asks for no mode.
-        "" | "bridge" | "default" => Ok(()),
-        text if text.starts_with("container:") => Err(mode.invalid(
-            "names a container, whose network no task can join: add that container to the file as \
-             a service, and make this service its sidecar with `network_mode: service:NAME`",
-        )),
-        _ => Err(mode.invalid(
-            "must be host, none, bridge or service:NAME: list any other network under `networks`",
-        )),
-    }
 }
 
 /// Returns the options of a bridge, which an overlay network replaces.
@@ -123,8 +97,6 @@ pub(super) fn for_service(
     key: &str,
     service: &Node<'_>,
 ) -> Result<Vec<NetworkAttachmentConfig>> {
-    check_network_mode(context, service)?;
-
     let used = network_settings(service)?;
     if let Some(network) = exclusive_network(context, service) {
         if !used.is_empty() {

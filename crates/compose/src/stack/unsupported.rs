@@ -2,6 +2,7 @@
 //! to ignore.
 
 use super::context::{StackContext, external};
+use super::ignored_keys::{explain_confining_keys, explain_confining_settings, service_keys};
 use crate::ComposeError;
 use crate::error::{IGNORING_DEPRECATED, IGNORING_UNSUPPORTED, Result};
 use crate::node::Node;
@@ -59,48 +60,6 @@ const SUPPORTED: &[&str] = &[
     "restart",
 ];
 
-/// Keys without effect in a cluster, except where `host_access` or `compose_keys` converts them.
-const IGNORED: &[&str] = &[
-    "annotations",
-    "attach",
-    "blkio_config",
-    "cgroup",
-    "cgroup_parent",
-    "cgroupns_mode",
-    "cpu_percent",
-    "cpu_rt_period",
-    "cpu_rt_runtime",
-    "develop",
-    "device_cgroup_rules",
-    "devices",
-    "domainname",
-    "external_links",
-    "gpus",
-    "ipc",
-    "label_file",
-    "links",
-    "mac_address",
-    "models",
-    "network_mode",
-    "oom_kill_disable",
-    "oom_score_adj",
-    "pid",
-    "post_start",
-    "pre_start",
-    "privileged",
-    "provider",
-    "pull_policy",
-    "pull_refresh_after",
-    "runtime",
-    "security_opt",
-    "shm_size",
-    "storage_opt",
-    "tmpfs",
-    "use_api_socket",
-    "userns_mode",
-    "uts",
-];
-
 /// The ignored keys for which `docker stack deploy` and this crate have another notation.
 const ALTERNATIVES: &[(&str, &str)] = &[
     (
@@ -147,9 +106,9 @@ const IGNORED_CPU_KEYS: [&str; 3] = ["cpu_count", "cpu_shares", "cpuset"];
 
 /// Rejects unknown keys.
 pub(crate) fn check_service_keys(service: &Node<'_>) -> Result<()> {
-    let all = [SUPPORTED, IGNORED].concat();
+    let all = SUPPORTED.iter().copied().chain(service_keys());
     let tabled = DEPRECATED.iter().chain(FORBIDDEN).map(|(key, _)| *key);
-    service.check_keys(&all.into_iter().chain(tabled).collect::<Vec<_>>())?;
+    service.check_keys(&all.chain(tabled).collect::<Vec<_>>())?;
     service.get("deploy").map_or(Ok(()), |deploy| deploy.check_keys(&super::deploy::KEYS))
 }
 
@@ -175,27 +134,26 @@ pub(super) fn check(context: &StackContext<'_>) -> Result<()> {
     if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
 }
 
+/// Rejects the options that confine a task and would have no effect.
+pub(super) fn check_confining_keys(context: &StackContext<'_>) -> Result<()> {
+    let mut keys = Vec::new();
+    for service in context.section("services").values() {
+        let ignored = ignored_service_keys(context, service)?;
+        keys.extend(explain_confining_keys(context, service, &ignored));
+    }
+    for network in context.section("networks").values() {
+        keys.extend(explain_confining_settings(context, network)?);
+    }
+
+    if keys.is_empty() { Ok(()) } else { Err(ComposeError::Forbidden { keys }) }
+}
+
 /// Names all options without effect.
 pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     let mut ignored = BTreeSet::from_iter(ignored_object_keys(context)?);
-    let (host_keys, host_hint) = super::host_access::ignored_keys(context);
-    ignored.extend(host_keys);
     ignored.extend(super::networks::ignored_options(context)?);
     for service in context.section("services").values() {
-        ignored.extend(
-            IGNORED
-                .iter()
-                .chain(&IGNORED_CPU_KEYS)
-                .filter(|key| has_unconverted(context, service, key))
-                .map(|key| (*key).to_owned()),
-        );
-        ignored.extend(super::networks::ignored_keys(context, service)?);
-        ignored.extend(super::deploy::ignored_keys(service)?);
-        ignored.extend(super::mounts::ignored_keys(context, service)?);
-        ignored.extend(super::ports::ignored_keys(service)?);
-        ignored.extend(super::hooks::ignored_keys(service)?);
-        ignored.extend(super::sidecar::ignored_keys(service));
-        ignored.extend(super::compose_keys::ignored_keys(context, service)?);
+        ignored.extend(ignored_service_keys(context, service)?);
     }
 
     let mut warnings = context.project.warnings.clone();
@@ -208,7 +166,7 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     if !context.is_compose() {
         warnings.extend(explain(context, ALTERNATIVES));
     }
-    warnings.extend(host_hint);
+    warnings.extend(super::host_access::explain_ignored_keys(context));
 
     let deprecated = explain(context, DEPRECATED);
     if !deprecated.is_empty() {
@@ -237,6 +195,23 @@ pub(super) fn warnings(context: &StackContext<'_>) -> Result<Vec<String>> {
     // This warning comes last, because the steps above add to it.
     warnings.extend(context.project.dialect_differences.warning());
     Ok(warnings)
+}
+
+/// Returns the options of one service that have no effect.
+fn ignored_service_keys(context: &StackContext<'_>, service: &Node<'_>) -> Result<Vec<String>> {
+    let unconverted =
+        service_keys().chain(IGNORED_CPU_KEYS).filter(|key| has_unconverted(context, service, key));
+
+    let mut ignored = Vec::from_iter(unconverted.map(str::to_owned));
+    ignored.extend(super::host_access::ignored_keys(context, service));
+    ignored.extend(super::networks::ignored_keys(context, service)?);
+    ignored.extend(super::deploy::ignored_keys(service)?);
+    ignored.extend(super::mounts::ignored_keys(context, service)?);
+    ignored.extend(super::ports::ignored_keys(service)?);
+    ignored.extend(super::hooks::ignored_keys(service)?);
+    ignored.extend(super::sidecar::ignored_keys(service));
+    ignored.extend(super::compose_keys::ignored_keys(context, service)?);
+    Ok(ignored)
 }
 
 /// `no` is the only value of `restart` that needs `--compose`. A migration runs once without it.

@@ -1,6 +1,6 @@
 //! Finds the line that an error or a warning is about.
 
-use super::FILE_NAME;
+use super::{DIAGNOSTICS_MAX, FILE_NAME};
 use crate::decode::{marked_document, split_mark};
 use crate::error::{IGNORING_ADDRESS, IGNORING_DEPRECATED, IGNORING_UNSUPPORTED};
 use crate::value::Value;
@@ -80,7 +80,7 @@ impl LineIndex {
                     is_error: true,
                     line: self.find_subject(text),
                 };
-                return keys.iter().map(String::as_str).map(locate).collect();
+                return keys.iter().take(DIAGNOSTICS_MAX).map(String::as_str).map(locate).collect();
             }
             ComposeError::Yaml { file, line, .. } if file == FILE_NAME => *line,
             ComposeError::Yaml { file, .. } => self.find_file(Path::new(file)),
@@ -112,7 +112,7 @@ impl LineIndex {
                 self.find(|entry| entry.path.starts_with(&path) && is_port(&entry.text))
                     .or_else(|| self.find_path(&path))
             }
-            ComposeError::TooComplex => None,
+            ComposeError::UnreadDotEnv { .. } | ComposeError::TooComplex => None,
         };
 
         vec![Diagnostic { message: error.to_string(), is_error: true, line }]

@@ -114,7 +114,7 @@ pub(super) fn runs_once(Node { value, .. }: &Node<'_>) -> bool {
 }
 
 /// Returns `None` for another security option.
-fn parse_no_new_privileges(option: &str) -> Option<bool> {
+pub(super) fn parse_no_new_privileges(option: &str) -> Option<bool> {
     let value = option.strip_prefix("no-new-privileges")?;
     if value.is_empty() { Some(true) } else { value.strip_prefix([':', '='])?.parse().ok() }
 }

@@ -176,18 +176,80 @@ fn a_remaining_difference_is_a_warning_or_an_error() {
 }
 
 #[test]
-fn only_the_flag_refuses_a_network_mode_that_a_task_would_bypass() {
-    for (mode, advice) in [("container:vpn", "its sidecar"), ("vpn", "under `networks`")] {
-        let text = file(&format!("network_mode: '{mode}'"));
+fn a_key_that_confines_is_applied_or_refused() {
+    let bind = "type: bind, source: /a, target: /a";
+    let recursive = format!("volumes: [{{{bind}, bind: {{recursive: readonly}}}}]");
+    let mode = "volumes: [/a, {type: tmpfs, target: /t, tmpfs: {mode: 0700}}]";
+    for (keys, name, is_applied_with_flag) in [
+        ("network_mode: none", "network_mode", true),
+        ("network_mode: 'container:vpn'", "network_mode", false),
+        ("network_mode: vpn", "network_mode", false),
+        ("tmpfs: /t", "tmpfs", true),
+        ("tmpfs: '/t:size=1%'", "tmpfs", false),
+        (mode, "volumes.tmpfs.mode", true),
+        ("security_opt: [no-new-privileges, 'seccomp:unconfined']", "security_opt", true),
+        ("security_opt: [apparmor=strict]", "security_opt", false),
+        ("runtime: runsc", "runtime", false),
+        ("ipc: none", "ipc", false),
+        ("userns_mode: auto", "userns_mode", false),
+        ("cgroup: private", "cgroup", false),
+        ("cgroup_parent: small.slice", "cgroup_parent", false),
+        ("storage_opt: {size: 1g}", "storage_opt", false),
+        ("blkio_config: {device_write_bps: [{path: /dev/a, rate: 1m}]}", "blkio_config", false),
+        ("volumes: ['/a:/a:readonly']", "volumes.readonly", false),
+        (recursive.as_str(), "volumes.bind.recursive", false),
+    ] {
+        let refusal = convert(Dialect::Stack, &file(keys)).expect_err(keys);
+        let with_flag = convert(Dialect::Compose, &file(keys));
 
-        let refusal = convert(Dialect::Compose, &text).err().unwrap();
-        let warnings = convert(Dialect::Stack, &text).unwrap().warnings.concat();
-
-        assert!(refusal.contains(advice), "{refusal}");
-        assert!(warnings.contains("network_mode"), "{warnings}");
+        assert!(refusal.contains(&format!("services.a.{name}: ")), "{refusal}");
+        assert_eq!(with_flag.is_ok(), is_applied_with_flag, "{keys}: {with_flag:?}");
     }
+}
 
-    assert!(convert(Dialect::Compose, &file("network_mode: bridge")).is_ok());
+#[test]
+fn a_value_that_confines_nothing_is_no_error() {
+    for keys in [
+        "network_mode: bridge",
+        "network_mode: host",
+        "network_mode: '${UNSET:-}'",
+        "tmpfs: []",
+        "security_opt: ['seccomp:unconfined', label=disable, 'no-new-privileges:false']",
+        "runtime: nvidia",
+        "ipc: host, userns_mode: host, cgroup: host",
+        "blkio_config: {weight: 300}",
+        "volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 01777}}]",
+    ] {
+        for dialect in [Dialect::Stack, Dialect::Compose] {
+            convert(dialect, &file(keys)).expect(keys);
+        }
+    }
+}
+
+#[test]
+fn a_network_setting_that_confines_is_applied_or_refused() {
+    for (settings, refused) in [
+        ("external: true, internal: true", Some("internal")),
+        ("external: true, driver_opts: {encrypted: ''}", Some("driver_opts.encrypted")),
+        ("driver_opts: {com.docker.network.bridge.enable_icc: 'false'}", Some("driver_opts.com")),
+        ("driver_opts: {com.docker.network.bridge.enable_icc: 'true'}", None),
+        ("internal: true, driver_opts: {encrypted: ''}", None),
+        ("external: true, internal: false", None),
+    ] {
+        let text = format!("{}\nnetworks: {{net: {{{settings}}}}}", file("networks: [net]"));
+
+        for dialect in [Dialect::Stack, Dialect::Compose] {
+            let error = convert(dialect, &text).err();
+
+            match refused {
+                Some(key) => assert!(
+                    error.is_some_and(|error| error.contains(&format!("networks.net.{key}"))),
+                    "{settings}"
+                ),
+                None => assert_eq!(error, None),
+            }
+        }
+    }
 }
 
 #[test]
@@ -220,10 +282,9 @@ networks: {n.1: {driver: bridge}}";
 
 #[test]
 fn without_the_flag_the_keys_change_nothing_and_one_warning_names_them() {
-    let keys = "container_name: y, links: [b], network_mode: host, restart: 'no', security_opt: [no-new-privileges], shm_size: 1m, tmpfs: /t";
+    let keys = "container_name: y, links: [b], network_mode: host, restart: 'no', shm_size: 1m";
     let [plain, stack] = ["", keys].map(|keys| convert(Dialect::Stack, &file(keys)).unwrap());
     assert_eq!(json!(stack.spec), json!(plain.spec));
-    let subjects =
-        "container_name; links; network_mode; restart: \"no\"; security_opt; shm_size; tmpfs";
+    let subjects = "container_name; links; network_mode; restart: \"no\"; shm_size";
     assert!(stack.warnings.last().unwrap().ends_with(subjects), "{:?}", stack.warnings);
 }
