@@ -240,7 +240,7 @@ impl<K: PayloadKind> StatefulSteps for UpdatePayload<K> {
     }
 }
 
-fn templating_driver(spec: &PayloadSpec) -> &str {
+pub(crate) fn templating_driver(spec: &PayloadSpec) -> &str {
     spec.templating.as_ref().map_or("", |driver| &driver.name)
 }
 

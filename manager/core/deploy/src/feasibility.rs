@@ -1,4 +1,4 @@
-//! Finds the tasks of a planned stack that could never start, although each spec is valid.
+//! Finds the tasks of a planned stack that could never start as their valid spec says.
 //!
 //! For example, `cache` must run with `web`, and `web` depends on `cache`. The deployment creates
 //! `web` when `cache` runs, and the scheduler places `cache` when `web` has a node.
@@ -10,6 +10,7 @@ use crate::{
     deployment::takes_over,
     history::repository_of,
     order::{DependencyGraph, sort_topologically},
+    volume_settings::find_unchangeable_volume,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_planner::{
@@ -58,6 +59,12 @@ pub enum Infeasibility {
          never run together; remove one of these labels"
     )]
     RivalPartners { follower: String, one: String, other: String },
+    #[error(
+        "service {service}: the existing volume {volume} cannot get another driver or other \
+         options; give it another `name` in the file, or scale the service to 0 and remove the \
+         volume on its nodes first"
+    )]
+    UnchangeableVolume { service: String, volume: String },
 }
 
 /// The result of a dry run.
@@ -80,6 +87,9 @@ impl PlannedStack<'_> {
             found.extend(self.find_successor_without_node(service));
             found.extend(self.find_missing_partner(service));
             found.extend(self.find_rival_partners(service));
+            if let Some(volume) = find_unchangeable_volume(self.before, service) {
+                found.push(Infeasibility::UnchangeableVolume { service: name_of(service), volume });
+            }
         }
         found.extend(self.find_late_partner());
         found

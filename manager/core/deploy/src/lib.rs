@@ -40,6 +40,7 @@ mod project;
 mod remarks;
 mod repairs;
 mod service_history;
+mod volume_settings;
 
 pub use deployment::*;
 pub use diff::{as_added, diff_services, with_network_names};

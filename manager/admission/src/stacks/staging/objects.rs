@@ -2,12 +2,13 @@
 
 use super::Staging;
 use crate::{
-    ineffective,
+    ApiError, ineffective,
     networks::ValidNetwork,
     payload_kind::PayloadKind,
-    payloads::{CreatePayload, UpdatePayload, plan_removal},
+    payloads::{CreatePayload, UpdatePayload, plan_removal, templating_driver},
     pipeline::plan_write,
     status::ApiResult,
+    unsupported,
 };
 use swarm_access::user_data::attribute_payload_version;
 use swarm_planner::{allocator::remove_network, commands::remove_service, payloads::stage_payload};
@@ -18,7 +19,8 @@ use swarm_types::{
 };
 
 impl Staging<'_> {
-    /// An existing network cannot change, so other settings cause only a warning.
+    /// An existing network cannot change. A new setting that protects is an error, and any other
+    /// one causes a warning.
     pub fn put_network(&mut self, spec: &NetworkCreate) -> ApiResult<()> {
         self.ensure_network(spec).map_err(|error| self.name_object("network", &spec.name, error))
     }
@@ -29,7 +31,17 @@ impl Staging<'_> {
         self.check_owner(&spec.labels, stored.map(|stored| &stored.spec.labels))?;
 
         if let Some(stored) = stored.filter(|stored| stored.spec.name == *name) {
-            if !has_settings(&stored.to_api(), spec) {
+            let stored = stored.to_api();
+            let missing = find_missing_protections(&stored, spec);
+            if !missing.is_empty() {
+                return Err(ApiError::invalid_stack(format!(
+                    "an existing network cannot get {}; give it another `name` in the file, or \
+                     remove the stack first",
+                    missing.join(" and ")
+                )));
+            }
+
+            if !has_settings(&stored, spec) {
                 self.warnings.push(format!(
                     "Ignoring the changed settings of network {name}: remove the stack to create \
                      it again"
@@ -77,16 +89,17 @@ impl Staging<'_> {
         // The plan is discarded, because it would make the new data current at once.
         admit(spec.clone())?;
 
+        // An update keeps both drivers. A task would thus read `{{secret "key"}}` as its password.
+        if spec.driver.is_some() {
+            return Err(unsupported::SECRET_DRIVER.into());
+        }
+        if templating_driver(spec) != templating_driver(&stored.spec) {
+            return Err(ApiError::TemplatingChange(K::NOUN));
+        }
+
         // The labels apply at once, so they must also suit the data that is still current.
         if spec.labels != stored.spec.labels {
             self.add_plan(admit(PayloadSpec { data: Payload::default(), ..spec.clone() })?)?;
-        }
-        if spec.templating != stored.spec.templating {
-            self.warnings.push(format!(
-                "Ignoring the changed template driver of {} {}: give it a new name",
-                K::NOUN,
-                spec.name
-            ));
         }
 
         let data = if spec.data.is_empty() { &stored.spec.data } else { &spec.data };
@@ -143,25 +156,51 @@ impl Staging<'_> {
     }
 }
 
-/// Allows for the options and subnets that the managers add.
-fn has_settings(stored: &Network, desired: &NetworkCreate) -> bool {
+/// Names the settings of `desired` without which `stored` is more open than the file says.
+fn find_missing_protections(stored: &Network, desired: &NetworkCreate) -> Vec<&'static str> {
+    let mut missing = Vec::new();
+    if desired.internal && !stored.internal {
+        missing.push("`internal: true`");
+    }
+    if stored.attachable && !desired.attachable {
+        missing.push("`attachable: false`");
+    }
+
     let driver = if desired.driver.is_empty() { DRIVER_OVERLAY } else { &desired.driver };
+    if stored.driver != driver {
+        missing.push("another driver");
+    } else if driver == DRIVER_OVERLAY {
+        if desired.options.contains_key(OPTION_ENCRYPTED)
+            && !stored.options.contains_key(OPTION_ENCRYPTED)
+        {
+            missing.push("the option `encrypted`");
+        }
+    } else if !has_options(stored, desired) {
+        // Any option of another driver may protect, such as the VLAN in the `parent` of a macvlan.
+        missing.push("other driver options");
+    }
+    missing
+}
+
+/// Allows for the options and subnets that the managers add. The drivers are equal.
+fn has_settings(stored: &Network, desired: &NetworkCreate) -> bool {
     let mut subnets = desired.ipam.iter().flat_map(|ipam| &ipam.config);
 
     let has_subnets = subnets
         .all(|desired| stored.ipam.config.iter().any(|stored| stored.subnet == desired.subnet));
-    let has_options =
-        desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value));
     let has_same_encryption = stored.options.contains_key(OPTION_ENCRYPTED)
         == desired.options.contains_key(OPTION_ENCRYPTED);
     let wants_ipv6 = desired.enable_ipv6 == Some(true);
 
-    stored.driver == driver
-        && stored.labels == desired.labels
+    stored.labels == desired.labels
         && stored.internal == desired.internal
         && stored.attachable == desired.attachable
         && stored.enable_ipv6 == wants_ipv6
         && has_same_encryption
-        && has_options
+        && has_options(stored, desired)
         && has_subnets
+}
+
+fn has_options(stored: &Network, desired: &NetworkCreate) -> bool {
+    desired.options.iter().all(|(name, value)| stored.options.get(name) == Some(value))
 }

@@ -165,7 +165,7 @@ async fn a_plan_warns_of_tasks_without_a_node_and_of_changed_networks() {
     deploy(&world, &admin, &file.replace('N', "1")).await;
     assert_eq!(plan(&admin, &file.replace('N', "2")).await.warnings, [""; 0]);
     assert_eq!(
-        plan(&admin, &(file.replace('N', "5") + "\nnetworks: {default: {internal: true}}"))
+        plan(&admin, &(file.replace('N', "5") + "\nnetworks: {default: {attachable: true}}"))
             .await
             .warnings,
         [
@@ -189,6 +189,40 @@ async fn expect_refusal(client: &Client, file: &str, refusal: &str) {
         errors.contains(refusal) && errors.is_empty() == refusal.is_empty(),
         "{file}\n{errors}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_protection_that_an_existing_object_cannot_get_is_refused() {
+    const FILE: &str = "services: {web: {image: web, secrets: [key], volumes: ['data:/data']}}
+networks: {default: {attachable: true}}
+secrets: {key: {content: text}}
+volumes: {data: {}}";
+    const IN_MEMORY: &str = "data: {driver_opts: {type: tmpfs, device: tmpfs}}";
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    deploy(&world, &admin, FILE).await;
+
+    for (old, new, refusal) in [
+        ("attachable: true", "attachable: true, internal: true", "cannot get `internal: true`"),
+        ("attachable: true", "attachable: true, driver_opts: {encrypted: ''}", "`encrypted`"),
+        ("attachable: true", "attachable: false", "cannot get `attachable: false`"),
+        ("attachable: true", "attachable: true, driver: macvlan", "cannot get another driver"),
+        ("content: text", "content: text, template_driver: golang", "use a new name"),
+        ("content: text", "driver: vault", "--driver"),
+        ("data: {}", IN_MEMORY, "the existing volume shop_data cannot get"),
+    ] {
+        let request = request_of(&admin, &FILE.replace(old, new)).await;
+
+        let (status, body) = admin.post(DEPLOY, &request).await;
+
+        assert!(!status.is_success() && message(&body).contains(refusal), "{new}: {body}");
+    }
+
+    // The remedies of the errors work.
+    let renamed = FILE.replace("attachable: true", "name: shop_inner, internal: true");
+    expect_refusal(&admin, &renamed, "").await;
+    deploy(&world, &admin, &FILE.replace("image: web", "image: web, scale: 0")).await;
+    expect_refusal(&admin, &FILE.replace("data: {}", IN_MEMORY), "").await;
 }
 
 #[tokio::test(start_paused = true)]
