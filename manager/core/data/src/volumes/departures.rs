@@ -8,7 +8,7 @@ use super::{
     records::VolumeRecords,
 };
 use swarm_specs::predicates::is_node_gone;
-use swarm_state::{Departure, Node, Volume, VolumeCopy};
+use swarm_state::{Departure, Node, State, Volume, VolumeCopy};
 use swarm_types::{NodeId, claims::is_bind_path};
 
 /// Refuses to replace the copy on `target` with that on `source`, unless a slot has left `source`,
@@ -80,18 +80,42 @@ fn advise_on_departure(
     }
 
     let start = if is_node_gone(state, node) { "start that node and " } else { "" };
-    match find_present_copy(volume, node, left).and_then(|target| state.node(target)) {
-        Some(target) if require_replaceable_copy(volume, node, target).is_ok() => format!(
+    match find_move_target(records, volume, node, left) {
+        Some(target) => format!(
             "{start}bring it to the task with `swarm volume move --from {host} {name} {}`, \
              or give it up with {forget}",
             target.api.description.hostname
         ),
         // Other replicas use one of the copies, or the slot has none any more.
-        _ => format!(
+        None => format!(
             "{start}save the files with `swarm volume export --node {host} -o FILE {name}` if you \
              need them, and then run {forget}"
         ),
     }
+}
+
+/// Returns the node to which a move can bring the copy that a slot has left on `source`.
+#[must_use]
+pub fn find_return_target<'a>(state: &'a State, name: &str, source: NodeId) -> Option<&'a Node> {
+    let volume = state.volumes().named(name)?;
+    let left = volume.copies.get(&source)?.left_by.as_ref()?;
+    find_move_target(&VolumeRecords::new(state), volume, source, left)
+}
+
+fn find_move_target<'a>(
+    records: &VolumeRecords<'a>,
+    volume: &Volume,
+    source: NodeId,
+    left: &Departure,
+) -> Option<&'a Node> {
+    let state = records.state;
+    let name = &volume.name;
+    if is_bind_path(name) || records.is_plugin_volume(name) || state.node(source).is_none() {
+        return None;
+    }
+
+    let target: &Node = state.node(find_present_copy(volume, source, left)?)?;
+    if require_replaceable_copy(volume, source, target).is_ok() { Some(target) } else { None }
 }
 
 /// Returns the node of the copy that the slot has taken in place of that on `source`.
