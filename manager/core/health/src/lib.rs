@@ -8,7 +8,8 @@
 //! Invariants:
 //! - `rules/` is the only source of problems, so all clients agree.
 //! - A problem names only what its [`swarm_access::View`] shows.
-//! - A problem has at most one [`Repair`], and only one that its client may take.
+//! - Each problem has one command. It also has a [`Repair`] if the web UI can do the same, and its
+//!   client may.
 //! - The verdict alone turns a wait into a failure. The problems and the health of a service ask
 //!   it through `tally.rs`.
 //! - A normal start, update or drain is no problem.

@@ -1,6 +1,10 @@
 //! Defines an entry of the list of problems.
 
-use crate::{reasons::to_sentence, reference::Reference, repair::Repair};
+use crate::{
+    reasons::to_sentence,
+    reference::Reference,
+    repair::{Remedy, Repair},
+};
 use serde::Serialize;
 use std::{collections::BTreeMap, time::Duration};
 use swarm_state::Service;
@@ -36,7 +40,12 @@ pub struct Problem {
     /// The task whose log explains the problem.
     #[serde(rename = "TaskID")]
     pub task_id: Option<TaskId>,
-    /// `None` if the repair is work outside of the API, or if the client may not take it.
+    /// The one command that repairs the problem. A word in capitals stands for a value that the
+    /// operator chooses. If the repair is work on a host or in a program, the command shows the
+    /// cause or the result.
+    pub command: String,
+    /// The action of the web UI that equals the command. `None` if the web UI has none, or if the
+    /// client may not take it.
     pub repair: Option<Repair>,
     #[serde(skip)]
     pub service: Option<ServiceId>,
@@ -70,8 +79,11 @@ impl Problem {
         title: String,
         cause: &str,
         advice: &str,
+        Remedy { command, repair }: Remedy,
     ) -> Self {
         Self {
+            command,
+            repair,
             severity: Severity::Warning,
             since,
             title,
@@ -88,10 +100,11 @@ impl Problem {
         title: String,
         cause: &str,
         advice: &str,
+        remedy: Remedy,
     ) -> Self {
         Self {
             service: Some(service.id),
-            ..Self::warning(Reference::service(service), since, title, cause, advice)
+            ..Self::warning(Reference::service(service), since, title, cause, advice, remedy)
         }
     }
 
@@ -117,10 +130,15 @@ impl Problem {
             message: Some(message),
             ..Self::default()
         }
+        .with_remedy(Remedy::of_advice(&finding.advice))
+    }
+
+    pub(crate) fn with_remedy(self, Remedy { command, repair }: Remedy) -> Self {
+        Self { command, repair, ..self }
     }
 
     /// Adds a further failure of the same check for the same object, such as a second disk of a
-    /// node. The worse one gives the title.
+    /// node. The worse one gives the title and the action.
     pub(crate) fn merge(&mut self, mut other: Self) {
         let mut parts = if self.parts.is_empty() {
             vec![self.clone().into_finding()]
@@ -144,7 +162,6 @@ impl Problem {
             }
         }
 
-        self.repair = self.repair.take().or(other.repair);
         self.since = self.since.min(other.since);
         self.extent = self.extent.max(other.extent);
         self.parts = parts;

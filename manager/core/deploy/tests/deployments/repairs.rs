@@ -24,8 +24,13 @@ fn repairs(world: &World) -> Vec<Option<Repair>> {
 #[test]
 fn each_problem_of_a_failed_deployment_has_the_rollback_that_ends_all() {
     let mut world = after_mixed_deployment();
-    let rollback =
-        Repair { action: RepairAction::RollBackStack, name: "shop".into(), revision: Some(1) };
+    let rollback = Repair {
+        action: RepairAction::RollBackStack,
+        name: "shop".into(),
+        revision: Some(1),
+        node: None,
+        target: None,
+    };
     assert_eq!(repairs(&world), [Some(rollback.clone()), Some(rollback)]);
 
     world.roll_back();

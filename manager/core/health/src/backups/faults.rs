@@ -1,6 +1,10 @@
 //! Finds what is wrong with the backups of one source.
 
 use super::visibility::{name_source, redact_backup_error};
+use crate::{
+    reference::{Kind, Reference},
+    repair::{Remedy, Repair, RepairAction, quote},
+};
 use swarm_access::View;
 use swarm_data::backups::{Coverage, overdue_since, target_owner};
 use swarm_state::{BackupAttempt, BackupSource, State};
@@ -17,6 +21,7 @@ pub(crate) struct BackupFault {
     pub(crate) title: String,
     pub(crate) cause: String,
     pub(crate) advice: String,
+    pub(crate) remedy: Remedy,
 }
 
 pub(crate) fn takes_backups(state: &State) -> bool {
@@ -67,6 +72,12 @@ pub(crate) fn find_faults(
                  `swarm backup verify {name}`"
             )
         };
+        let remedy = if source.has_lost_snapshot() {
+            Remedy::command(format!("swarm backup forget {selection}"))
+        } else {
+            let repair = Repair::new(RepairAction::VerifyBackup, name);
+            Remedy::button(repair, format!("swarm backup verify {}", quote(name)))
+        };
         let title = format!("The backups of {subject} have failed their verification");
         BackupFault {
             condition: BackupCondition::Unverified,
@@ -75,6 +86,7 @@ pub(crate) fn find_faults(
             title,
             cause,
             advice,
+            remedy,
         }
     });
     if source.is_retired || !takes_backups(&view.state) {
@@ -94,6 +106,7 @@ pub(crate) fn find_faults(
             title,
             cause,
             advice,
+            remedy: Remedy::run_backup(name),
         }
     });
 
@@ -110,6 +123,7 @@ pub(crate) fn find_faults(
             title,
             cause: describe_age(source, now),
             advice,
+            remedy: Remedy::run_backup(name),
         }
     });
 
@@ -125,6 +139,7 @@ pub(crate) fn find_faults(
             title,
             cause,
             advice,
+            remedy: Remedy::run_backup(name),
         }
     });
 
@@ -142,7 +157,7 @@ fn format_selection(state: &State, source: &BackupSource) -> String {
         namesakes.any(|(_, other)| other.hostname == data.hostname && other.node != data.node);
     let node = if is_ambiguous { data.node.as_str() } else { &data.hostname };
 
-    format!("--node {node} {}", data.name)
+    format!("--node {} {}", quote(node), quote(&data.name))
 }
 
 fn describe_age(source: &BackupSource, now: Timestamp) -> String {
@@ -168,6 +183,12 @@ fn find_shrinkage(state: &State, source: &BackupSource) -> Option<BackupFault> {
         )
     });
 
+    let command = format!("swarm backup accept {}", format_selection(state, source));
+    let node = source
+        .location()
+        .map(|data| Reference::new(Kind::Node, data.node.as_str(), &data.hostname));
+    let repair = Repair { node, ..Repair::new(RepairAction::AcceptBackupSize, name) };
+
     Some(BackupFault {
         condition: BackupCondition::Shrunk,
         check: "backup-size",
@@ -177,9 +198,9 @@ fn find_shrinkage(state: &State, source: &BackupSource) -> Option<BackupFault> {
             "the size fell from {old_size} to {new_size}, so the earlier backups do not expire"
         ),
         advice: format!(
-            "If that is intended, an admin runs `swarm backup accept {}`.{}",
-            format_selection(state, source),
+            "If that is intended, an admin runs `{command}`.{}",
             restore.unwrap_or_default()
         ),
+        remedy: Remedy::button(repair, command),
     })
 }

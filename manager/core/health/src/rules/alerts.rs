@@ -1,6 +1,6 @@
 //! Lists the channels that do not accept their alerts.
 
-use crate::{Kind, Observations, Problem, Reference};
+use crate::{Kind, Observations, Problem, Reference, repair::Remedy};
 
 pub(super) fn check_channels(Observations { view, .. }: &Observations<'_>) -> Vec<Problem> {
     if !view.principal.is_cluster_admin() {
@@ -23,6 +23,7 @@ pub(super) fn check_channels(Observations { view, .. }: &Observations<'_>) -> Ve
             title,
             &failure.error,
             &advice,
+            Remedy::command(format!("swarm alert rm {name}")),
         ))
     });
     problems.collect()

@@ -1,6 +1,9 @@
 //! Reports on both sides that two swarms use one target of backups.
 
-use crate::{Observations, Problem};
+use crate::{
+    Observations, Problem,
+    repair::{Remedy, quote},
+};
 use std::time::Duration;
 use swarm_data::backups::{awaited_managers, target_owner};
 use swarm_state::OtherSwarm;
@@ -56,7 +59,8 @@ fn describe_wait(url: &str, managers: &[NodeId], since: Timestamp) -> Problem {
         ),
     );
     let title = "The restored swarm saves no backups until its former managers are removed";
-    Problem::of_finding(&finding, None, since, title.to_owned())
+    let remedy = Remedy::command(format!("swarm node rm --force {ids}"));
+    Problem::of_finding(&finding, None, since, title.to_owned()).with_remedy(remedy)
 }
 
 fn describe_loss(url: &str, owner: &OtherSwarm, now: Timestamp) -> Problem {
@@ -76,7 +80,10 @@ fn describe_loss(url: &str, owner: &OtherSwarm, now: Timestamp) -> Problem {
         ),
     );
     let title = "The backups have stopped, because another swarm owns their target";
+    let command = format!("swarm backup enable {} --key-file FILE --take-over", quote(url));
+    let remedy = Remedy::command(command);
     Problem::of_finding(&finding, None, owner.seen_at.min(now), title.to_owned())
+        .with_remedy(remedy)
 }
 
 fn describe_former_owner(url: &str, former: &OtherSwarm, now: Timestamp) -> Problem {
@@ -102,7 +109,10 @@ fn describe_former_owner(url: &str, former: &OtherSwarm, now: Timestamp) -> Prob
         ),
     };
     let title = "An older swarm still runs, and reaches the target of the backups";
+    // The other commands of the advice belong on the hosts of the older swarm.
+    let remedy = Remedy::command("swarm backup accept state");
     Problem::of_finding(&finding, None, former.seen_at.min(now), title.to_owned())
+        .with_remedy(remedy)
 }
 
 fn describe_missing_claim(url: &str, since: Timestamp) -> Problem {

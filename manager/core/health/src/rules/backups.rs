@@ -6,6 +6,7 @@ use crate::{
         BackupFault, IncompleteService, find_faults, find_incomplete_services,
         find_lifecycle_fault, name_source, shows_backup_source, takes_backups,
     },
+    repair::{Remedy, quote},
 };
 use std::{cell::LazyCell, time::Duration};
 use swarm_data::backups::{Coverage, list_shares, pause_between_backups};
@@ -30,7 +31,7 @@ pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) 
     for source in view.state.backups().sources().filter(|source| shows_backup_source(view, source))
     {
         let service = find_service(&view.state, source);
-        for BackupFault { condition, check, since, title, cause, advice } in
+        for BackupFault { condition, check, since, title, cause, advice, remedy } in
             find_faults(view, &coverage, source, now)
         {
             let is_saved = matches!(condition, BackupCondition::Shrunk | BackupCondition::Unpruned);
@@ -40,7 +41,7 @@ pub(super) fn check_sources(&Observations { view, now, .. }: &Observations<'_>) 
                 check: check.to_owned(),
                 severity,
                 service,
-                ..Problem::warning(object, since, title, &cause, &advice)
+                ..Problem::warning(object, since, title, &cause, &advice, remedy)
             });
         }
     }
@@ -63,10 +64,12 @@ pub(super) fn check_coverage(&Observations { view, .. }: &Observations<'_>) -> V
         let title = format!("The backup of service {} is incomplete", spec.name);
         let cause = format!("a restore would lack {}", Vec::from_iter(omissions).join(", and "));
         let advice = if spec.labels.contains_key(COMPOSE_LABEL) { COMPOSE_ADVICE } else { ADVICE };
+        // The list has each omission with its reason. A run changes nothing before the spec does.
+        let remedy = Remedy::command("swarm backup ls");
 
         problems.push(Problem {
             service: Some(service.id),
-            ..Problem::warning(object, since, title, &cause, advice)
+            ..Problem::warning(object, since, title, &cause, advice, remedy)
         });
     }
     problems
@@ -89,9 +92,10 @@ pub(super) fn check_slow_steps(
         let object = Reference::new(Kind::Backup, source.id.as_str(), source.name());
         let title = format!("The backup of {} is slow", name_source(source));
         let service = find_service(&view.state, source);
+        let remedy = Remedy::command("swarm backup ls");
         problems.push(Problem {
             service,
-            ..Problem::warning(object, slow.since, title, &slow.cause, ADVICE)
+            ..Problem::warning(object, slow.since, title, &slow.cause, ADVICE, remedy)
         });
     }
     problems
@@ -119,8 +123,8 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
         let verb = if used_bytes < limit_bytes { "nearly fill" } else { "fill" };
         let title = format!("The backups of stack {stack} {verb} its quota");
         let cause = format!("they take {used} of {limit}, and a backup that needs more fails");
-        let advice =
-            format!("Raise the quota with `swarm stack quota {stack} --backup-bytes SIZE`");
+        let command = format!("swarm stack quota {} --backup-bytes SIZE", quote(stack));
+        let advice = format!("Raise the quota with `{command}`");
 
         let service = state
             .backups()
@@ -135,6 +139,7 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
                 title,
                 &cause,
                 &advice,
+                Remedy::command(command),
             )
         });
     }
@@ -164,7 +169,7 @@ pub(super) fn check_shares(&Observations { view, now, .. }: &Observations<'_>) -
             lower `--keep` or `--min-age` of `swarm backup enable`";
         problems.push(Problem {
             service: find_service(state, source),
-            ..Problem::warning(object, now, title, &cause, advice)
+            ..Problem::warning(object, now, title, &cause, advice, Remedy::command("swarm audit"))
         });
     }
     problems

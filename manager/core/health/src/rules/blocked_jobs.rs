@@ -4,8 +4,10 @@
 //! of `db` with the same volume. That command prints no warning, and the job has no task until the
 //! night.
 
-use super::workloads::REFERENCE_GRACE;
-use crate::{Observations, Problem, reasons::to_redacted_sentence, tally::is_suspended};
+use super::{task_remedies::change_constraints, workloads::REFERENCE_GRACE};
+use crate::{
+    Observations, Problem, reasons::to_redacted_sentence, repair::Remedy, tally::is_suspended,
+};
 use swarm_planner::scheduler::{LastingObstacle, preview_placement};
 use swarm_state::Service;
 
@@ -20,15 +22,18 @@ pub(super) fn check_placement(inputs: &Observations<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (failure, obstacle) in forecast.lasting_failures() {
         let Some(job) = view.state.service(failure.service) else { continue };
-        let advice = match obstacle {
+        let (advice, remedy) = match obstacle {
             // The reason has the advice.
-            LastingObstacle::DataOnSeveralNodes => "",
-            LastingObstacle::NoMatchingNode => "Change the job, or provide a node that suits it.",
+            LastingObstacle::DataOnSeveralNodes => ("", Remedy::command("swarm volume ls")),
+            LastingObstacle::NoMatchingNode => (
+                "Change the job, or provide a node that suits it.",
+                change_constraints(&view.state, job),
+            ),
         };
 
         let title = format!("The scheduled job {} could never run", job.current.spec.name);
         let cause = to_redacted_sentence(view, &failure.reason);
-        problems.push(Problem::of_service(job, inputs.now, title, &cause, advice));
+        problems.push(Problem::of_service(job, inputs.now, title, &cause, advice, remedy));
     }
     problems
 }

@@ -1,7 +1,8 @@
 //! Reports a service that works most of the time, and fails again and again.
 
 use crate::{
-    Observations, Problem, Reason, has_container, health_output, reasons::describe_age, slot_key,
+    Observations, Problem, Reason, has_container, health_output, reasons::describe_age,
+    repair::Remedy, slot_key,
 };
 use swarm_specs::predicates::last_end;
 use swarm_state::Service;
@@ -38,9 +39,10 @@ pub(super) fn check_repeated_failures(
         describe_age(first_at, now),
         reason.to_sentence(view)
     );
+    let remedy = Remedy::read_logs(&service.current.spec.name);
     Some(Problem {
         task_id: last_failure.filter(|ended| has_container(ended)).map(|ended| ended.id),
         health_output: last_failure.map(|ended| health_output(view, ended)).unwrap_or_default(),
-        ..Problem::of_service(service, first_at, title, cause.trim_end(), reason.advice)
+        ..Problem::of_service(service, first_at, title, cause.trim_end(), reason.advice, remedy)
     })
 }

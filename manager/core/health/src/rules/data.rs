@@ -1,12 +1,17 @@
 //! Finds the data that is lost, superseded or left behind, and the copies that are newer than the
 //! current one.
 
-use crate::{Kind, Observations, Problem, Reference, reasons::describe_age};
-use swarm_data::volumes::{
-    NewerCopy, UnsettledCopy, advise_restore, backup_of, newer_copies, unsettled_copies,
+use crate::{
+    Kind, Observations, Problem, Reference, Repair, RepairAction,
+    reasons::describe_age,
+    repair::{Remedy, quote},
 };
-use swarm_state::{Service, State, Task};
-use swarm_types::{Severity, TaskState, Timestamp, claims::CopyCondition};
+use swarm_data::volumes::{
+    NewerCopy, UnsettledCopy, advise_restore, backup_of, departures::find_return_target,
+    newer_copies, unsettled_copies,
+};
+use swarm_state::{Service, State, Task, VolumeCopy};
+use swarm_types::{NodeId, Severity, TaskState, Timestamp, claims::CopyCondition};
 
 /// A problem names this many containers, the oldest first.
 const CONTAINERS_MAX: usize = 3;
@@ -45,10 +50,52 @@ pub(super) fn check_copies(Observations { view, now, .. }: &Observations<'_>) ->
             title,
             &cause,
             &advice,
+            settle_copy(&view.state, name, node, copy),
         );
         Problem { severity, service: Some(service.id), node: Some(node), ..problem }
     });
     problems.collect()
+}
+
+/// Prefers an action that brings the data back.
+fn settle_copy(state: &State, name: &str, node: NodeId, copy: &VolumeCopy) -> Remedy {
+    let holder = Reference::new(Kind::Node, node.as_str(), &copy.hostname);
+
+    match copy.condition {
+        CopyCondition::Superseded(_) => {
+            Remedy::command(format!("swarm volume adopt {} NODE", quote(name)))
+        }
+        CopyCondition::Lost => {
+            restore_copy(state, name, node).unwrap_or_else(|| forget_copy(name, holder))
+        }
+        _ => match find_return_target(state, name, node) {
+            Some(target) => Remedy::move_volume(name, holder, Reference::node(target)),
+            None => forget_copy(name, holder),
+        },
+    }
+}
+
+/// Returns `None` without a backup, and for a member that gets its data from the others.
+fn restore_copy(state: &State, name: &str, node: NodeId) -> Option<Remedy> {
+    advise_restore(state, name, node)?;
+    let saved = backup_of(state, name, node)?.location()?;
+
+    // The dialog knows only a backup under its own name, and restores it in place.
+    if saved.is_external || saved.name != name {
+        let beside = if saved.is_external { " --as NEW_VOLUME" } else { "" };
+        let from = quote(&saved.hostname);
+        let command = format!("swarm volume restore --from {from}{beside} {}", quote(name));
+        return Some(Remedy::command(command));
+    }
+
+    let origin = Reference::new(Kind::Node, saved.node.as_str(), &saved.hostname);
+    Some(Remedy::restore_volume(name, origin))
+}
+
+/// The files stay on the node.
+fn forget_copy(name: &str, holder: Reference) -> Remedy {
+    let command = format!("swarm volume forget --node {} {}", quote(&holder.name), quote(name));
+    Remedy::button(Repair::on_node(RepairAction::ForgetVolume, name, holder), command)
 }
 
 /// A newer copy stays a problem after the removal of its services.
@@ -68,7 +115,8 @@ pub(super) fn check_newer_copies(Observations { view, .. }: &Observations<'_>) -
                 format!("ask an admin of the cluster to {advice}")
             };
 
-            let problem = Problem::warning(subject, replaced_at, title, &cause, &advice);
+            let remedy = forget_copy(name, Reference::new(Kind::Node, node.as_str(), &host));
+            let problem = Problem::warning(subject, replaced_at, title, &cause, &advice, remedy);
             problems.push(Problem { node: Some(node), ..problem });
         }
     }
@@ -102,7 +150,8 @@ pub(super) fn check_container_files(
     );
 
     let title = format!("{} has lost the files of a container", service.current.spec.name);
-    Some(Problem::of_service(service, first.updated_at, title, &cause, &advice))
+    let remedy = Remedy::command("docker export -o files.tar CONTAINER");
+    Some(Problem::of_service(service, first.updated_at, title, &cause, &advice, remedy))
 }
 
 fn locate_files(state: &State, task: &Task) -> String {

@@ -2,7 +2,7 @@
 
 use super::rollbacks::{RollbackOffer, offer_rollback};
 use crate::{
-    Kind, Observations, Problem, Reference, Repair, RepairAction, reasons::to_redacted_sentence,
+    Kind, Observations, Problem, Reference, reasons::to_redacted_sentence, repair::Remedy,
 };
 use swarm_state::Stack;
 use swarm_types::deploy::{Outcome, ServicePhase};
@@ -23,13 +23,13 @@ fn describe_failure(inputs: &Observations<'_>, stack: &Stack) -> Option<Problem>
     let mut steps = deployment.failed_steps.iter().chain(&deployment.steps);
     let problem = Problem {
         task_id: steps.find_map(|step| step.failed_task),
-        repair: Some(Repair::new(RepairAction::EditStack, name)),
         ..Problem::warning(
             Reference::new(Kind::Stack, name, name),
             deployment.progressed_at,
             format!("The last deployment of {name} failed"),
             &to_redacted_sentence(view, &deployment.message),
             "Deploy a corrected file with `swarm stack deploy`.",
+            Remedy::edit_stack(name),
         )
     };
 
@@ -41,8 +41,7 @@ fn describe_failure(inputs: &Observations<'_>, stack: &Stack) -> Option<Problem>
         deployment.prune.iter().find(|(_, baseline)| view.state.service(baseline.id).is_some())?;
     Some(Problem {
         advice: format!("Run `swarm service rm {left}` when that service has done its work."),
-        repair: Some(Repair::new(RepairAction::RemoveService, left)),
-        ..problem
+        ..problem.with_remedy(Remedy::remove_service(left))
     })
 }
 

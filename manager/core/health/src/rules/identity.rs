@@ -1,6 +1,6 @@
 //! Names the hosts that the leader refuses, because they are copies of a node's host.
 
-use crate::{Observations, Problem, Reference, node_name};
+use crate::{Observations, Problem, Reference, node_name, repair::Remedy};
 use std::time::Duration;
 use swarm_state::Node;
 use swarm_types::{Severity, hosts::COPY_ADVICE};
@@ -32,10 +32,11 @@ pub(super) fn check_copies(inputs: &Observations<'_>, node: &Node) -> Vec<Proble
     }
 
     let title = format!("{} shares its identity with a second host", node_name(node));
+    let remedy = Remedy::command("swarm leave --force # only on the copy");
     vec![Problem {
         severity: Severity::Error,
         node: Some(node.id()),
-        ..Problem::warning(Reference::node(node), first.since, title, &cause, COPY_ADVICE)
+        ..Problem::warning(Reference::node(node), first.since, title, &cause, COPY_ADVICE, remedy)
     }]
 }
 
@@ -55,8 +56,9 @@ fn check_displaced_copy(inputs: &Observations<'_>, node: &Node) -> Vec<Problem> 
     let cause = format!("{host} had the node until it returned to its former address");
     let advice = "If that host was a clone, save the newer data from its volumes before you \
         delete it. This warning ends after a day";
+    let remedy = Remedy::command("docker volume ls # on the other host");
     vec![Problem {
         node: Some(node.id()),
-        ..Problem::warning(Reference::node(node), copy.since, title, &cause, advice)
+        ..Problem::warning(Reference::node(node), copy.since, title, &cause, advice, remedy)
     }]
 }

@@ -17,6 +17,7 @@ mod rollbacks;
 mod routes;
 mod service;
 mod stacks;
+mod task_remedies;
 mod users;
 mod workloads;
 

@@ -1,7 +1,10 @@
 //! Explains what is wrong with the nodes and the managers, for a client that sees the whole
 //! cluster.
 
-use crate::{Kind, NaturalOrder, Observations, Problem, Reference, node_name};
+use crate::{
+    Kind, NaturalOrder, Observations, Problem, Reference, Repair, RepairAction, node_name,
+    repair::{Remedy, quote},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -10,7 +13,7 @@ use swarm_planner::volume_moves::plan_node_restore;
 use swarm_state::{Node, State};
 use swarm_template::human;
 use swarm_types::{
-    Availability, Finding, NodeState, Role, Severity, Timestamp, causes::PROXY_PREFIX,
+    Availability, Finding, NodeState, REBOOT_LABEL, Role, Severity, Timestamp, causes::PROXY_PREFIX,
 };
 
 /// An agent needs less time for a join, a restart or a change of its manager.
@@ -125,6 +128,31 @@ fn advise_node_restore(state: &State, node: &Node) -> Option<String> {
     })
 }
 
+/// The removal of a node is the last choice, because no command can then read its data.
+fn choose_down_remedy(state: &State, node: &Node, has_restores: bool) -> Remedy {
+    let id = node.id();
+    let name = node_name(node);
+    let button = |action, command| {
+        Remedy::button(Repair::on_node(action, name, Reference::node(node)), command)
+    };
+
+    let is_rebooting = node.api.spec.labels.contains_key(REBOOT_LABEL);
+    let has_data = state.volumes().iter().any(|volume| volume.homes().any(|(home, _)| home == id));
+
+    if has_restores && !is_rebooting {
+        button(
+            RepairAction::RestoreNode,
+            format!("swarm volume restore --all --from {}", quote(name)),
+        )
+    } else if has_data || is_rebooting {
+        Remedy::command("swarm doctor # on that host")
+    } else if node.api.spec.role == Role::Manager {
+        button(RepairAction::DemoteNode, format!("swarm node demote {id}"))
+    } else {
+        button(RepairAction::RemoveNode, format!("swarm node rm {id}"))
+    }
+}
+
 fn check_status(state: &State, node: &Node, now: Timestamp) -> Option<Problem> {
     let status = &node.api.status;
     let advice = || advise_absent_node(node);
@@ -138,7 +166,9 @@ fn check_status(state: &State, node: &Node, now: Timestamp) -> Option<Problem> {
             } else {
                 Finding::error
             };
-            let advice = match advise_node_restore(state, node) {
+            let restore = advise_node_restore(state, node);
+            let remedy = choose_down_remedy(state, node, restore.is_some());
+            let advice = match restore {
                 Some(restore) => format!("{}. {restore}", advice()),
                 None => advice(),
             };
@@ -149,7 +179,7 @@ fn check_status(state: &State, node: &Node, now: Timestamp) -> Option<Problem> {
             );
             return Some(Problem {
                 cause: NO_HEARTBEAT.to_owned(),
-                ..describe_node(&finding, node, node.state_since)
+                ..describe_node(&finding, node, node.state_since).with_remedy(remedy)
             });
         }
         NodeState::Unknown | NodeState::Disconnected => {
@@ -231,7 +261,13 @@ pub fn merge_nodes(problems: Vec<Problem>) -> Vec<Problem> {
         };
 
         match groups.get_mut(position) {
-            Some((_, names)) => names.extend(name),
+            Some((first, names)) => {
+                // An action for one node would hide the others.
+                if first.command != problem.command {
+                    *first = std::mem::take(first).with_remedy(Remedy::list_nodes());
+                }
+                names.extend(name);
+            }
             None => groups.push((problem, Vec::from_iter(name))),
         }
     }

@@ -1,7 +1,7 @@
 //! Reports a service with `swarm.primary` that has two claims, no primary, or a task that cannot
 //! become the primary.
 
-use crate::{Observations, Problem, reasons::to_redacted_sentence};
+use crate::{Observations, Problem, reasons::to_redacted_sentence, repair::Remedy};
 use std::time::Duration;
 use swarm_access::proofs::TaskProof;
 use swarm_state::{Service, State, Task, find_claimants};
@@ -30,7 +30,8 @@ pub(super) fn check_claims(inputs: &Observations<'_>, service: &Service) -> Opti
         describe_task(state, second)
     );
     let advice = "Ask the database for its primary, and demote or stop the other tasks.";
-    let problem = Problem::of_service(service, since, title, &cause, advice);
+    let problem =
+        Problem::of_service(service, since, title, &cause, advice, Remedy::read_logs(name));
     Some(Problem { severity: Severity::Error, task_id: Some(second.id), ..problem })
 }
 
@@ -49,7 +50,8 @@ pub(super) fn check_vacancy(inputs: &Observations<'_>, service: &Service) -> Opt
         None => "no task passes the probe, so the name of the service leads to none",
     };
     let advice = format!("Check the label {PRIMARY_LABEL}, and read `swarm service logs {name}`.");
-    let problem = Problem::of_service(service, since, title, cause, &advice);
+    let problem =
+        Problem::of_service(service, since, title, cause, &advice, Remedy::read_logs(name));
     Some(Problem { severity: Severity::Error, ..problem })
 }
 
@@ -71,7 +73,8 @@ pub(super) fn check_probes(inputs: &Observations<'_>, service: &Service) -> Opti
 
     let name = &service.current.spec.name;
     let title = format!("{name} cannot probe {}", describe_task(state, silent));
-    Some(Problem::of_service(service, silent.updated_at, title, &cause, advice))
+    let remedy = Remedy::list_tasks(name);
+    Some(Problem::of_service(service, silent.updated_at, title, &cause, advice, remedy))
 }
 
 /// Returns the tasks that have run for [`ELECTION_GRACE`], and none for a service without a probe.

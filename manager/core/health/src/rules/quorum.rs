@@ -1,6 +1,6 @@
 //! Lists the services whose maintenance waits for a member.
 
-use crate::{Observations, Problem};
+use crate::{Observations, Problem, repair::Remedy};
 use std::time::Duration;
 use swarm_state::Service;
 use swarm_types::Availability;
@@ -26,5 +26,12 @@ pub(super) fn check_held_stops(inputs: &Observations<'_>, service: &Service) -> 
     };
 
     let advice = "Bring the member back, or repeat the command with `--ignore-quorum`.";
-    Some(Problem::of_service(service, task.updated_at, title, reason, advice))
+    Some(Problem::of_service(
+        service,
+        task.updated_at,
+        title,
+        reason,
+        advice,
+        Remedy::list_tasks(name),
+    ))
 }

@@ -1,6 +1,10 @@
 //! Offers the rollback that repairs a problem, as its action and in its advice.
 
-use crate::{Observations, Problem, Repair, RepairAction, last_step::find_failed_stack};
+use crate::{
+    Observations, Problem, Repair, RepairAction,
+    last_step::find_failed_stack,
+    repair::{Remedy, quote},
+};
 use std::time::Duration;
 use swarm_planner::rollbacks::has_just_rotated;
 use swarm_state::Service;
@@ -10,7 +14,7 @@ use swarm_types::UpdateState;
 const RECENT_UPDATE: Duration = Duration::from_secs(3600);
 
 pub(super) struct RollbackOffer {
-    repair: Repair,
+    remedy: Remedy,
     advice: String,
 }
 
@@ -18,12 +22,12 @@ impl RollbackOffer {
     pub(super) fn of_stack(inputs: &Observations<'_>, name: &str) -> Option<Self> {
         let number = inputs.rollbacks.of_stack(inputs.view, name)?;
 
+        let command = format!("swarm stack rollback {}", quote(name));
+        let repair =
+            Repair { revision: Some(number), ..Repair::new(RepairAction::RollBackStack, name) };
         Some(Self {
-            repair: Repair {
-                revision: Some(number),
-                ..Repair::new(RepairAction::RollBackStack, name)
-            },
-            advice: format!("`swarm stack rollback {name}` returns to revision {number}."),
+            advice: format!("`{command}` returns to revision {number}."),
+            remedy: Remedy::button(repair, command),
         })
     }
 
@@ -42,22 +46,25 @@ impl RollbackOffer {
         let rollback = inputs.rollbacks.of_service(inputs.view, service)?;
         let name = &service.current.spec.name;
         let target = rollback.describe_target();
+
+        let command = format!("swarm service rollback {name}");
+        let repair = Repair {
+            revision: rollback.revision,
+            ..Repair::new(RepairAction::RollBackService, name)
+        };
         Some(Self {
-            repair: Repair {
-                revision: rollback.revision,
-                ..Repair::new(RepairAction::RollBackService, name)
-            },
-            advice: format!("`swarm service rollback {name}` returns to {target}."),
+            advice: format!("`{command}` returns to {target}."),
+            remedy: Remedy::button(repair, command),
         })
     }
 }
 
 /// The rollback takes the place of another repair.
 pub(super) fn offer_rollback(problem: Problem, offer: Option<RollbackOffer>) -> Problem {
-    let Some(RollbackOffer { repair, advice }) = offer else { return problem };
+    let Some(RollbackOffer { remedy, advice }) = offer else { return problem };
 
     let advice = format!("{} {advice}", problem.advice).trim_start().to_owned();
-    Problem { repair: Some(repair), advice, ..problem }
+    Problem { advice, ..problem.with_remedy(remedy) }
 }
 
 fn has_recent_update(inputs: &Observations<'_>, service: &Service) -> bool {

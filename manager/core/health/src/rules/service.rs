@@ -1,12 +1,15 @@
 //! Explains what is wrong with a service. A service has at most one problem.
 
-use super::rollbacks::{RollbackOffer, offer_rollback};
+use super::{
+    rollbacks::{RollbackOffer, offer_rollback},
+    task_remedies::{change_constraints, choose_task_remedy, explain_task},
+};
 use crate::{
-    Health, Observations, Problem, Reason, Repair, RepairAction, ServiceTally, has_container,
-    health_output,
+    Health, Observations, Problem, Reason, ServiceTally, has_container, health_output,
     last_step::find_last_step,
     node_name,
     reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
+    repair::Remedy,
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
@@ -84,19 +87,24 @@ fn describe_fault(
         _ => Reason::of_fault(&inputs.view.state, task, inputs.now),
     };
 
+    let state = &inputs.view.state;
+    let awaited_node = find_awaited_node(state, service, task);
+    let needed_node = if is_unschedulable(task) { awaited_node.or(tally.lost_node) } else { None };
+    let needed_node = needed_node.and_then(|id| state.node(id)).map(|node| &**node);
+
     let mut advice = reason.advice.to_owned();
-    let mut repair = None;
-    let context = match (kind, tally.lost_node.and_then(|id| inputs.view.state.node(id))) {
+    let mut remedy = choose_task_remedy(state, service, task, needed_node);
+    let context = match (kind, tally.lost_node.and_then(|id| state.node(id))) {
         (FaultKind::NotRestarted, _) if task.is_absent() => {
             advice = format!("Start the node, or run `swarm service update --force {name}`.");
-            repair = Some(Repair::new(RepairAction::RestartService, name));
+            remedy = Remedy::restart_service(name);
             "The task's node is down, and the restart policy allows no replacement.".to_owned()
         }
         (FaultKind::NotRestarted, _) if service.schedule.is_none() => {
             advice = format!("{advice} `swarm service update --force {name}` starts it again.")
                 .trim_start()
                 .to_owned();
-            repair = Some(Repair::new(RepairAction::RestartService, name));
+            remedy = Remedy::restart_service(name);
             "The restart policy allows no further attempt.".to_owned()
         }
         (FaultKind::Restarting, _) if !task.failures.is_empty() => {
@@ -118,16 +126,16 @@ fn describe_fault(
         severity: if lacks_tasks && !is_only_slow { Severity::Error } else { Severity::Warning },
         task_id: has_container(task).then_some(task.id),
         health_output: health_output(inputs.view, task),
-        awaited_node: find_awaited_node(&inputs.view.state, service, task),
+        awaited_node,
         extent: measure_outage(tally, *kind),
         is_slow_start: is_only_slow,
-        repair,
         ..Problem::of_service(
             service,
             since,
             title,
             format!("{} {context}", reason.to_sentence(inputs.view)).trim(),
             &advice,
+            remedy,
         )
     };
 
@@ -141,15 +149,27 @@ fn describe_fault(
 /// Shows a failed verdict for which no slot has a fault. The tasks run, so it is a warning.
 fn describe_failure(service: &Service, verdict: &ServiceProgress) -> Option<Problem> {
     let name = &service.current.spec.name;
-    let title = match verdict.cause? {
-        ProgressCause::PortTaken => format!("{name} does not get all its connections"),
-        ProgressCause::ReloadFailed => format!("{name} has not reloaded its files"),
+    let (title, remedy) = match verdict.cause? {
+        // The finding of the node names the other program.
+        ProgressCause::PortTaken => {
+            (format!("{name} does not get all its connections"), Remedy::command("swarm doctor"))
+        }
+        ProgressCause::ReloadFailed => {
+            (format!("{name} has not reloaded its files"), Remedy::restart_service(name))
+        }
         _ => return None,
     };
 
     Some(Problem {
         task_id: verdict.failed_task,
-        ..Problem::of_service(service, service.updated_at, title, &verdict.message, &verdict.repair)
+        ..Problem::of_service(
+            service,
+            service.updated_at,
+            title,
+            &verdict.message,
+            &verdict.repair,
+            remedy,
+        )
     })
 }
 
@@ -184,10 +204,11 @@ fn describe_missing_node(
 ) -> Problem {
     let title = format!("{} runs on no node", service.current.spec.name);
     let cause = "No ready and active node is suitable for this global service.";
+    let remedy = change_constraints(&inputs.view.state, service);
 
     Problem {
         severity: if tally.has_error() { Severity::Error } else { Severity::Warning },
-        ..Problem::of_service(service, inputs.now, title, cause, CHANGE_CONSTRAINTS)
+        ..Problem::of_service(service, inputs.now, title, cause, CHANGE_CONSTRAINTS, remedy)
     }
 }
 
@@ -243,6 +264,7 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
             title,
             &cause,
             "Remove the cause, and update the service again.",
+            explain_task(service, failed),
         )
     };
     Some(offer_rollback(problem, RollbackOffer::of_service(inputs, service)))

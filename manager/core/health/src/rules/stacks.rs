@@ -1,7 +1,10 @@
 //! Reports the restricted stacks that exceed a budget, or whose names overlap with those of another
 //! stack.
 
-use crate::{Kind, Observations, Problem, Reference};
+use crate::{
+    Kind, Observations, Problem, Reference,
+    repair::{Remedy, quote},
+};
 use swarm_access::{BudgetExcess, NameOverlap, find_budget_excesses};
 use swarm_types::access::Grants;
 
@@ -15,10 +18,8 @@ pub(super) fn check_budgets(&Observations { view, now, .. }: &Observations<'_>) 
     {
         let stack = &policy.name;
         for BudgetExcess { message, grant } in find_budget_excesses(&view.state, policy) {
-            let advice = format!(
-                "Shrink the stack, or lift the budget with `{}`",
-                Grants([grant].into()).command(stack)
-            );
+            let command = Grants([grant].into()).command(stack);
+            let advice = format!("Shrink the stack, or lift the budget with `{command}`");
             let title =
                 format!("The stack {stack} exceeds a budget, so its users can only shrink it");
             problems.push(Problem::warning(
@@ -27,6 +28,7 @@ pub(super) fn check_budgets(&Observations { view, now, .. }: &Observations<'_>) 
                 title,
                 &message,
                 &advice,
+                Remedy::command(command),
             ));
         }
     }
@@ -44,10 +46,11 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
     let describe = |overlap: NameOverlap<'_>| {
         let stack = &overlap.restricted.name;
         let other = overlap.other;
-        let (cause, advice) = if overlap.differs_only_in_case() {
+        let (cause, advice, command) = if overlap.differs_only_in_case() {
             (
                 format!("A deployer of {stack} can take its names and run its images"),
                 "Deploy it under another name".to_owned(),
+                "swarm stack deploy -c FILE NEW_NAME".to_owned(),
             )
         } else if let Some(taken) = overlap.find_taken_name(&view.state) {
             (
@@ -55,15 +58,15 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
                 format!(
                     "Rename it, or allow an image or a volume with `swarm stack grant {stack}`"
                 ),
+                format!("swarm stack grant {} OPTIONS", quote(stack)),
             )
         } else {
             let name = overlap.missing_reservation(&view.state)?;
+            let command = format!("swarm stack quota {} --replicas unlimited", quote(&name));
             (
                 format!("A deployer of {stack} cannot use the names that start with {name}_"),
-                format!(
-                    "Confirm that the names belong to {other} with \
-                     `swarm stack quota {name} --replicas unlimited`"
-                ),
+                format!("Confirm that the names belong to {other} with `{command}`"),
+                command,
             )
         };
 
@@ -76,6 +79,7 @@ pub(super) fn check_names(&Observations { view, now, .. }: &Observations<'_>) ->
             title,
             &cause,
             &advice,
+            Remedy::command(command),
         ))
     };
 

@@ -1,7 +1,7 @@
 //! Finds the credentials that expire, are suspended, lack rights of their user, or have an unknown
 //! issuer.
 
-use crate::{Kind, Observations, Problem, Reference};
+use crate::{Kind, Observations, Problem, Reference, Repair, RepairAction, repair::Remedy};
 use std::time::Duration;
 use swarm_access::credential_rights;
 use swarm_types::{
@@ -39,12 +39,15 @@ pub(super) fn check_credentials(
         affected.map(|user| user.name.as_str()).collect()
     };
     let replace = "Replace each with `swarm user rotate NAME`, or run `swarm user rm NAME`";
+    let resume: fn(&str) -> Remedy = resume_user;
+    let rotate: fn(&str) -> Remedy = rotate_credentials;
     let shared = [
         (
             select(&|_, credential| credential.suspended),
             "a restore or a forced cluster has suspended the credentials of",
             "Repeat the removals, rotations and changes of rights that the state has lost. Then \
              run `swarm user resume NAME`",
+            resume,
         ),
         (
             select(&|user, credential| {
@@ -53,16 +56,26 @@ pub(super) fn check_credentials(
             }),
             "an issuer that is removed or has fewer rights limits a credential of",
             replace,
+            rotate,
         ),
         (
             select(&|_, credential| !credential.origin.complete),
             "an unknown issuer may have a copy of a credential of",
             replace,
+            rotate,
         ),
-        (expiries.map(|(name, _)| name).collect(), "the last credential also expires for", replace),
+        (
+            expiries.map(|(name, _)| name).collect(),
+            "the last credential also expires for",
+            replace,
+            rotate,
+        ),
     ];
 
-    for (names, text, advice) in shared.into_iter().filter(|(names, ..)| !names.is_empty()) {
+    for (names, text, advice, remedy_for) in shared {
+        // The action is for the first user, and then for the next one.
+        let Some(first) = names.first() else { continue };
+
         let rest = if names.len() > USERS_MAX {
             format!(" and {} more", names.len() - USERS_MAX)
         } else {
@@ -73,15 +86,20 @@ pub(super) fn check_credentials(
             format!("{text} {}{rest}", names[..names.len().min(USERS_MAX)].join(", ")),
             advice,
         );
-        problems.push(Problem::of_finding(
-            &finding,
-            None,
-            now,
-            "The credentials of some users need an admin".to_owned(),
-        ));
+        let title = "The credentials of some users need an admin".to_owned();
+        problems
+            .push(Problem::of_finding(&finding, None, now, title).with_remedy(remedy_for(first)));
     }
 
     problems
+}
+
+fn resume_user(name: &str) -> Remedy {
+    Remedy::button(Repair::new(RepairAction::ResumeUser, name), format!("swarm user resume {name}"))
+}
+
+fn rotate_credentials(name: &str) -> Remedy {
+    Remedy::command(format!("swarm user rotate {name}"))
 }
 
 fn check_expiry(User { id, name, credentials, .. }: &User, now: Timestamp) -> Option<Problem> {
@@ -103,10 +121,7 @@ fn check_expiry(User { id, name, credentials, .. }: &User, now: Timestamp) -> Op
         advice,
     );
     let object = Reference::new(Kind::User, id.as_str(), name);
-    Some(Problem::of_finding(
-        &finding,
-        Some(object),
-        since,
-        format!("{name} needs a new credential"),
-    ))
+    let title = format!("{name} needs a new credential");
+    let remedy = Remedy::command(format!("swarm user rotate --keep {name}"));
+    Some(Problem::of_finding(&finding, Some(object), since, title).with_remedy(remedy))
 }

@@ -1,7 +1,9 @@
 //! Finds the problems of schedules, sidecars, placement, secrets, volumes and devices.
 
+use super::task_remedies::change_affinity;
 use crate::{
     Kind, Observations, Problem, Reason, Reference, Repair, RepairAction, has_container, node_name,
+    repair::{Remedy, quote},
     tally::{failed_run, is_suspended},
 };
 use std::time::Duration;
@@ -14,9 +16,11 @@ use swarm_planner::{
     rotations::rotated_version,
 };
 use swarm_specs::predicates::ended_by_itself;
-use swarm_state::{Node, RestoreKind, Service, VolumeMove};
+use swarm_state::{Node, RestoreKind, Service, State, VolumeMove};
 use swarm_types::{
-    NodeState, PIN_LABEL, TaskState, Timestamp,
+    NodeId, NodeState, PIN_LABEL, TaskState, Timestamp,
+    access::stack_of,
+    placement::Affinity,
     schedule::{RunState, format_duration},
     sidecar::primary_name,
     volumes::MovePhase,
@@ -41,9 +45,10 @@ pub(super) fn check_devices(inputs: &Observations<'_>, node: &Node) -> Vec<Probl
                 format!("The device {} is gone from {}", device.names.join(", "), node_name(node));
             let cause = format!("the task {} still holds it", device.task);
             let advice = "Restore the device and its CDI spec, and restart the service.";
+            let remedy = Remedy::command("swarm service update --force SERVICE");
             Problem {
                 node: Some(node.id()),
-                ..Problem::warning(Reference::node(node), inputs.now, title, &cause, advice)
+                ..Problem::warning(Reference::node(node), inputs.now, title, &cause, advice, remedy)
             }
         });
     problems.collect()
@@ -71,13 +76,15 @@ pub(super) fn check_autoscaling(inputs: &Observations<'_>, service: &Service) ->
     let message = inputs.autoscale_obstacles.get(&service.id)?;
 
     let name = &service.current.spec.name;
-    let advice = format!("See `swarm service inspect --pretty {name}`.");
+    let command = format!("swarm service inspect --pretty {name}");
+    let advice = format!("See `{command}`.");
     Some(Problem::of_service(
         service,
         inputs.now,
         format!("{name} cannot follow its load"),
         message,
         &advice,
+        Remedy::command(command),
     ))
 }
 
@@ -87,7 +94,9 @@ pub(super) fn check_grants(inputs: &Observations<'_>, service: &Service) -> Opti
 
     let title = format!("{} is held back by the policy of its stack", service.current.spec.name);
     let advice = "Its tasks keep running. Change the policy, or deploy the service within it.";
-    Some(Problem::of_service(service, inputs.now, title, &denial.0, advice))
+    let stack = stack_of(&service.current.spec.labels).unwrap_or("STACK");
+    let remedy = Remedy::command(format!("swarm stack grant {} OPTIONS", quote(stack)));
+    Some(Problem::of_service(service, inputs.now, title, &denial.0, advice, remedy))
 }
 
 /// Finds a service that keeps a revoked version without a pin, and will not follow the rotation by
@@ -119,7 +128,9 @@ pub(super) fn check_rotations(
          To try it again, run `swarm service update --pin old {name}` and then \
          `swarm service update --pin '' {name}`."
     );
-    Some(Problem::of_service(service, *now, title, &cause, &advice))
+    let repair = Repair::new(RepairAction::UpdateSecret, secret);
+    let remedy = Remedy::button(repair, format!("swarm secret update {secret} FILE"));
+    Some(Problem::of_service(service, *now, title, &cause, &advice, remedy))
 }
 
 pub(super) fn check_last_run(inputs: &Observations<'_>, service: &Service) -> Option<Problem> {
@@ -150,13 +161,13 @@ fn describe_failed_run(view: &View, service: &Service, now: Timestamp) -> Option
         format!("The last run of {name} {verdict}"),
         &cause,
         &advice,
+        run_job(name),
     );
 
     let health_output = task.map(|task| crate::health_output(view, task)).unwrap_or_default();
     Some(Problem {
         task_id: task.filter(|task| has_container(task)).map(|task| task.id),
         health_output,
-        repair: Some(Repair::new(RepairAction::RunJob, name)),
         ..problem
     })
 }
@@ -175,7 +186,12 @@ fn describe_skipped_run(service: &Service) -> Option<Problem> {
         format!("The last run of {name} was skipped"),
         &run.message,
         &advice,
+        run_job(name),
     ))
+}
+
+fn run_job(name: &str) -> Remedy {
+    Remedy::button(Repair::new(RepairAction::RunJob, name), format!("swarm service run {name}"))
 }
 
 pub(super) fn check_primary(
@@ -200,6 +216,7 @@ pub(super) fn check_primary(
         format!("The sidecar {} runs no task", spec.name),
         &cause,
         &advice,
+        Remedy::remove_service(&spec.name),
     ))
 }
 
@@ -212,8 +229,11 @@ pub(super) fn check_affinities(
     }
 
     let spec = &service.current.spec;
-    let cause =
-        format!("its stack has no service {}", unresolved_affinities(&view.state, spec).first()?);
+    let unknown = unresolved_affinities(&view.state, spec).into_iter().next()?;
+    let is_partner = Affinity::of(&spec.labels).with.contains(&unknown);
+    let flag = if is_partner { "--placement-with" } else { "--placement-never-with" };
+
+    let cause = format!("its stack has no service {unknown}");
     let title = format!("The placement of {} names an unknown service", spec.name);
     Some(Problem::of_service(
         service,
@@ -221,6 +241,7 @@ pub(super) fn check_affinities(
         title,
         &cause,
         "Correct the name in its label `swarm.placement.*`.",
+        change_affinity(&view.state, service, flag),
     ))
 }
 
@@ -235,13 +256,15 @@ fn describe_slow_move(moving: &VolumeMove, now: Timestamp) -> Option<Problem> {
     let noun = if moving.restore.is_some() { "restore" } else { "move" };
     let title = format!("The {noun} of the volume {name} is slow");
     let cause = format!("it has been {} for more than {}", moving.phase, format_duration(notice));
-    let advice = format!("Wait for it, or run `swarm volume move --cancel {name}`.");
+    let command = format!("swarm volume move --cancel {}", quote(name));
+    let advice = format!("Wait for it, or run `{command}`.");
     Some(Problem::warning(
         Reference::new(Kind::Volume, name, name),
         moving.phase_since.after(notice),
         title,
         &cause,
         &advice,
+        Remedy::button(Repair::new(RepairAction::CancelMove, name), command),
     ))
 }
 
@@ -292,5 +315,22 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
         title,
         &status.error,
         &advice,
+        repeat_move(&view.state, ended, name),
     ))
+}
+
+fn repeat_move(state: &State, ended: &VolumeMove, name: &str) -> Remedy {
+    let node = |id: NodeId| Reference::new(Kind::Node, id.as_str(), &state.hostname(id));
+
+    match &ended.restore {
+        Some(restore) if restore.kind == RestoreKind::Beside => {
+            Remedy::command(format!("swarm volume restore --as {} VOLUME", quote(name)))
+        }
+        // The backup may be that of another member, under another name.
+        Some(restore) if restore.members.is_some() => {
+            Remedy::command(format!("swarm volume restore {}", quote(name)))
+        }
+        Some(restore) => Remedy::restore_volume(name, node(restore.origin)),
+        None => Remedy::move_volume(name, node(ended.source), node(ended.target)),
+    }
 }

@@ -62,6 +62,37 @@ fn a_missed_backup_is_overdue() {
 
     assert_eq!(world.report(6 * HOUR), "");
     assert_eq!(world.report(2 * DAY), "Error backup: The backup of db on n1 is overdue");
+    assert_eq!(world.actions(2 * DAY), "RunBackup: swarm backup run db");
+}
+
+#[test]
+fn each_fault_of_a_backup_has_the_button_that_ends_it() {
+    let failed = world_with_source(|source| source.last_backup = Some(failed_attempt()));
+    let unverified = world_with_source(|source| source.last_verification = Some(failed_attempt()));
+    let shrunk = world_with_source(|source| source.snapshots[0].held_below_bytes = Some(1));
+
+    let actions = [failed, unverified, shrunk].map(|world| world.actions(0));
+
+    assert_eq!(
+        actions,
+        [
+            "RunBackup: swarm backup run db",
+            "VerifyBackup: swarm backup verify db",
+            "AcceptBackupSize: swarm backup accept --node n1 db",
+        ]
+    );
+}
+
+#[test]
+fn the_path_of_a_bind_is_one_word_of_its_command() {
+    let world = world_with_source(|source| {
+        source.last_backup = Some(failed_attempt());
+        if let BackupSubject::Data(location) = &mut source.subject {
+            location.name = "/srv/ann's files".into();
+        }
+    });
+
+    assert_eq!(world.actions(0), r"RunBackup: swarm backup run '/srv/ann'\''s files'");
 }
 
 #[test]

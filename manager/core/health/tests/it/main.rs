@@ -7,6 +7,7 @@ mod backups;
 mod credentials;
 mod nodes;
 mod primary;
+mod remedies;
 mod services;
 mod stacks;
 mod tasks;

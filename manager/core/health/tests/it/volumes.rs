@@ -38,6 +38,7 @@ fn a_move_may_copy_for_six_hours() {
 
     assert_eq!(world.report(6 * HOUR - 1), "");
     assert_eq!(world.report(6 * HOUR), "Warning volume: The move of the volume db is slow");
+    assert_eq!(world.actions(6 * HOUR), "CancelMove: swarm volume move --cancel db");
 }
 
 #[test]
@@ -46,6 +47,7 @@ fn a_failed_move_is_a_problem_for_fifteen_minutes_or_until_the_next_attempt() {
 
     add_move(&mut world, 1, MovePhase::Failed);
     assert_eq!(world.report(899), "Warning volume: The volume db did not move to n2");
+    assert_eq!(world.actions(899), "MoveVolume: swarm volume move --from n1 db n2");
     assert_eq!(world.report(900), "");
 
     add_move(&mut world, 2, MovePhase::Copying);
@@ -71,15 +73,22 @@ fn a_recovery_that_has_yielded_to_the_returned_host_is_no_problem() {
 #[test]
 fn data_that_is_lost_outdated_or_left_behind_is_a_problem_of_its_service() {
     let departure = Departure { service: "shop_db".into(), slot: Some(1), at: START };
+    let forget = "ForgetVolume: swarm volume forget --node n1 db";
 
-    for (condition, left_by, report) in [
-        (CopyCondition::Present, None, ""),
-        (CopyCondition::Lost, None, "Error data: The data of shop_db is lost"),
-        (CopyCondition::Superseded(START), None, "Error data: The data of shop_db is outdated"),
+    for (condition, left_by, report, action) in [
+        (CopyCondition::Present, None, "", ""),
+        (CopyCondition::Lost, None, "Error data: The data of shop_db is lost", forget),
+        (
+            CopyCondition::Superseded(START),
+            None,
+            "Error data: The data of shop_db is outdated",
+            "swarm volume adopt db NODE",
+        ),
         (
             CopyCondition::Present,
             Some(departure),
             "Warning data: The data of shop_db was left behind",
+            forget,
         ),
     ] {
         let mut world = World::new();
@@ -103,6 +112,7 @@ fn data_that_is_lost_outdated_or_left_behind_is_a_problem_of_its_service() {
         ));
 
         assert_eq!(world.report(0), report);
+        assert_eq!(world.actions(0), action);
     }
 }
 

@@ -124,9 +124,11 @@ impl World {
         view
     }
 
+    /// Also checks that each problem has its action.
+    #[track_caller]
     pub(crate) fn problems(&self, view: &View, seconds: u64) -> Vec<Problem> {
         let now = at(seconds);
-        find_problems(&Observations {
+        let problems = find_problems(&Observations {
             view,
             now,
             tally: &Tally::new(view, now),
@@ -136,7 +138,24 @@ impl World {
             login_failures: &self.login_failures,
             slow_backups: &self.slow_backups,
             rollbacks: &NoHistory,
-        })
+        });
+
+        for problem in &problems {
+            let program = problem.command.split_once(' ').map(|(program, _)| program);
+            assert!(matches!(program, Some("swarm" | "docker")), "no action in {problem:?}");
+        }
+        problems
+    }
+
+    /// Returns a line `BUTTON: COMMAND` or `COMMAND` for each problem that an admin sees.
+    #[track_caller]
+    pub(crate) fn actions(&self, seconds: u64) -> String {
+        let problems = self.problems(&self.admin(), seconds);
+        let lines = problems.into_iter().map(|problem| match problem.repair {
+            Some(repair) => format!("{:?}: {}", repair.action, problem.command),
+            None => problem.command,
+        });
+        Vec::from_iter(lines).join("\n")
     }
 
     /// Returns a line `SEVERITY CHECK: TITLE` for each problem that an admin sees. Also checks that
