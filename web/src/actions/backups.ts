@@ -5,23 +5,24 @@ import { bytes } from "../lib/format";
 import type { Action } from "./action.svelte";
 import { command } from "./edit";
 
-export const runBackup = (): Action => ({
-  title: "Back up now",
+/** Without names, it covers all data. */
+export const runBackup = (...Names: string[]): Action => ({
+  title: Names.length ? `Back up ${Names.join(", ")} now` : "Back up now",
   verb: "Back up",
   preview: () => ({
-    effect: "This saves all covered data. Tasks with volumes pause for a moment.",
-    command: command("backup run"),
-    apply: () => call("post", "/swarm/backups/run", { body: { Names: [], Stack: "" } }),
+    effect: `This saves ${Names.join(", ") || "all covered data"}. Tasks with volumes pause for a moment.`,
+    command: command("backup run", Names),
+    apply: () => call("post", "/swarm/backups/run", { body: { Names, Stack: "" } }),
   }),
 });
 
-export const verifyBackups = (): Action => ({
-  title: "Verify the backups",
+export const verifyBackups = (...Names: string[]): Action => ({
+  title: Names.length ? `Verify the backups of ${Names.join(", ")}` : "Verify the backups",
   verb: "Verify",
   preview: () => ({
     effect: "The leader downloads and checks all snapshots. No task pauses.",
-    command: command("backup verify"),
-    apply: () => call("post", "/swarm/backups/verify", { body: { Names: [], Stack: "" } }),
+    command: command("backup verify", Names),
+    apply: () => call("post", "/swarm/backups/verify", { body: { Names, Stack: "" } }),
   }),
 });
 
@@ -64,7 +65,7 @@ export async function restoreVolume({ ID, Name, Node, NodeID }: BackupSourceStat
   };
 }
 
-export async function restoreNode({ Node }: VolumeRow): Promise<Action> {
+export async function restoreNode({ Node }: Pick<VolumeRow, "Node">): Promise<Action> {
   const { Restores, Obstacles, Omissions } = await call("get", "/swarm/volume-restore-plan", { query: { from: Node.ID } });
   const cutOff = `If ${Node.Name} is only cut off, a database there may still accept writes. Switch that host off first.`;
 

@@ -36,3 +36,27 @@ test("a service that is rolled back gets no dialog", async () => {
   respondWith({ ...service, Method: "stay" });
   await expect(repairAction(rollback)).rejects.toThrow("already rolled back to revision 2");
 });
+
+const Node = { Kind: "node", ID: "id", Name: "h2" } as const;
+
+test("a node that has returned is not removed", async () => {
+  respondWith({ ...Node, State: "ready", Role: "worker" });
+  await expect(repairAction({ Action: "remove-node", Name: "h2", Revision: null, Node })).rejects.toThrow("h2 is no longer down");
+});
+
+test("a manager that is already demoted is not promoted", async () => {
+  respondWith({ ...Node, State: "down", Role: "worker" });
+  await expect(repairAction({ Action: "demote-node", Name: "h2", Revision: null, Node })).rejects.toThrow("h2 is already a worker");
+});
+
+test("a backup saves only the data of its problem", async () => {
+  const action = await repairAction({ Action: "run-backup", Name: "db", Revision: null });
+  expect(action.preview({}).command).toBe("swarm backup run db");
+});
+
+test("a volume moves to the node that the problem names", async () => {
+  const Rows = ["h1", "h3"].map((Name) => ({ ID: Name, Name, State: "ready", Availability: "active" }));
+  respondWith({ Rows, Total: 2 });
+  const action = await repairAction({ Action: "move-volume", Name: "db", Revision: null, Node, Target: { ...Node, Name: "h3" } });
+  expect(action.fields?.to.value).toBe("h3");
+});

@@ -4,15 +4,16 @@ import type { VolumeMoveStatus, VolumeRow } from "../api/schema";
 import type { Action } from "./action.svelte";
 import { command } from "./edit";
 
-export async function moveVolume({ Name, Node }: VolumeRow): Promise<Action> {
+export async function moveVolume({ Name, Node }: Pick<VolumeRow, "Name" | "Node">, target?: string): Promise<Action> {
   const { Rows, Total } = await fetchSummary("nodes", { limit: 200 });
   const targets = Rows.filter((node) => node.ID !== Node.ID && node.State === "ready" && node.Availability === "active");
   const options = Total > Rows.length ? undefined : targets.map((node) => node.Name);
   if (options?.length === 0) throw new Error("No other node is ready and active.");
+  if (target && options && !options.includes(target)) throw new Error(`${target} is not ready and active.`);
   return {
     title: `Move ${Name}`,
     verb: "Move",
-    fields: { to: { label: "To the node", options, value: options?.[0] } },
+    fields: { to: { label: "To the node", options, value: target ?? options?.[0] } },
     preview: ({ to }) => ({
       changes: [{ name: Name, from: Node.Name, to }],
       effect: `Its tasks run during the copy, and stop for the last changes. Their other volumes move too. ${Node.Name} keeps its copy.`,

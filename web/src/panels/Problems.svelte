@@ -1,4 +1,4 @@
-<!-- @component What is wrong now, each with its cause and the next step. It is empty while all is well. -->
+<!-- @component What is wrong now, each with its cause, and a button or a command that repairs it. It is empty while all is well. -->
 <script lang="ts" module>
   import { pathOf, pathTo, route } from "../lib/router.svelte";
 
@@ -9,6 +9,22 @@
     "restart-service": "Restart",
     "run-job": "Run again",
     "remove-service": "Remove the service",
+    "scale-service": "Change the replicas",
+    "change-image": "Change the image",
+    "change-placement": "Change the placement",
+    "update-secret": "Update the secret",
+    "activate-node": "Activate the node",
+    "demote-node": "Demote the node",
+    "remove-node": "Remove the node",
+    "restore-node": "Restore its data",
+    "restore-volume": "Restore the volume",
+    "move-volume": "Move the volume",
+    "cancel-move": "Stop the transfer",
+    "forget-volume": "Forget the copy",
+    "run-backup": "Back up now",
+    "verify-backup": "Verify again",
+    "accept-backup-size": "Accept the size",
+    "resume-user": "Resume the user",
   };
 
   export const problemParams = () => ({ limit: LIMIT, offset: route.param("problem") });
@@ -21,6 +37,7 @@
   import { can } from "../api/connection.svelte";
   import type { Page } from "../api/objects";
   import type { Problem, Repair } from "../api/schema";
+  import Command from "../components/Command.svelte";
   import HealthOutput from "../components/HealthOutput.svelte";
   import Pager from "../components/Pager.svelte";
   import Prose from "../components/Prose.svelte";
@@ -38,7 +55,7 @@
       <Pager total={problems.Total} limit={LIMIT} param="problem" />
     </header>
     <ul class="divided">
-      {#each problems.Rows as { Severity, Since, Title, Cause, HealthOutput: output, Advice, Object: object, TaskID, Repair: repair }}
+      {#each problems.Rows as { Severity, Since, Title, Cause, HealthOutput: output, Advice, Command: line, Object: object, TaskID, Repair: repair }}
         <li>
           <span class="symbol {Severity === 'error' ? 'bad' : 'warn'}" role="img" aria-label={Severity}>
             {#if Severity === "error"}<CircleAlert />{:else}<TriangleAlert />{/if}
@@ -50,6 +67,7 @@
             </div>
             <p><Prose text={Cause} /> <HealthOutput text={output} /></p>
             {#if Advice}<small><Prose text={Advice} /></small>{/if}
+            {#if !repair}<div class="command"><Command text={line} /></div>{/if}
           </div>
           <div class="row wrap">
             {#if TaskID && can("logs")}<a class="button" href={pathTo("tasks", TaskID, "logs")}>Show log</a>{/if}
@@ -79,5 +97,8 @@
     display: grid;
     flex: 1 1 220px;
     gap: 2px;
+  }
+  .command {
+    margin-top: 6px;
   }
 </style>

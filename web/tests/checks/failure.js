@@ -9,6 +9,7 @@ export default async function ({ logIn, checkAccessibility }) {
   await createService("kept", "--label swarm.restart=in-place --restart-delay 1h swarm-test/exit 0 4");
   await see(problem(page, "huge runs 0 of 1 task"), /memory|resources/);
   await see(problem(page, "crash runs 0 of 1 task"), "code 3");
+  await see(problem(page, "huge runs 0 of 1 task"), "swarm service update --reserve-cpu CPUS --reserve-memory BYTES huge");
   await checkAccessibility(page);
 
   await follow(problem(page, "crash runs"), "Show log");
