@@ -73,7 +73,7 @@ impl Judge<'_> {
         observed: &Observation<'_>,
         fallback: &str,
     ) {
-        let trouble = observed.find_trouble(self.state, self.time.now);
+        let trouble = self.view.find_trouble(self.state, observed, self.time.now);
         let task = trouble.as_ref().and_then(|trouble| trouble.task);
 
         step.phase = ServicePhase::Failed;

@@ -8,6 +8,7 @@ mod progress;
 mod service_progress;
 mod start;
 mod steps;
+mod successors;
 mod takeover;
 mod verdict;
 mod waiting;

@@ -74,7 +74,7 @@ fn describe_services(state: &State, stack: &Stack, now: Timestamp) -> Vec<Servic
             Some(observed)
                 if matches!(step.phase, ServicePhase::Updating | ServicePhase::Failed) =>
             {
-                observed.find_trouble(state, now)
+                view.find_trouble(state, observed, now)
             }
             _ => None,
         };

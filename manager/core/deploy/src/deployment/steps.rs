@@ -134,10 +134,11 @@ fn run_round<W: StackWriter>(
 
         writer.add(Vec::new(), fail_deployment(&state, stack, describe_failure(step), time.now))?;
     } else if is_finished
-        && awaited_runs(&state, &deployment).next().is_some()
+        && (awaited_runs(&state, &deployment).next().is_some() || view.successors.may_lose_nodes())
         && !judge.has_timed_out()
     {
-        // A job that the deployment prunes may finish its run.
+        // A job that the deployment prunes may finish its run, and a successor keeps its nodes
+        // only if its partners do.
         return Ok(());
     } else if is_finished && view.running_migrations.is_empty() {
         complete_stack(writer, &deployment)?;
@@ -179,6 +180,7 @@ fn describe_failure(step: &DeploymentStep) -> String {
 }
 
 /// A revision with a rejected canary must not succeed, because a rollback could then return to it.
+/// A failed successor must not let the deployment prune its predecessor.
 fn may_fail(
     state: &State,
     view: &DeploymentView<'_>,
@@ -191,7 +193,9 @@ fn may_fail(
             .is_some_and(|service| CanaryPolicy::of(&service.spec).count > 0)
     };
 
-    view.graph.is_optional(&step.name) && !(step.phase == ServicePhase::RolledBack && has_canary())
+    view.graph.is_optional(&step.name)
+        && !view.successors.replaces_pruned(&step.name)
+        && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
 
 /// Describes a change of another client that the deployment would undo, or would report as its own

@@ -1,8 +1,9 @@
 //! Decides which pruned service must make way for another one, as after a rename.
 
+use crate::history::repository_of;
 use std::collections::BTreeSet;
 use swarm_state::State;
-use swarm_types::{PublishMode, ServiceSpec};
+use swarm_types::{PublishMode, ROUTE_LABEL, ServiceSpec};
 
 /// Whether `spec` needs the data or a host port of a service that the deployment prunes. The other
 /// services are pruned last.
@@ -17,4 +18,39 @@ pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bo
 
     swarm_data::volumes::contested_data(state, spec, holder).is_some()
         || !host_ports(spec).is_disjoint(&host_ports(holder))
+}
+
+/// Whether the data, a port or the route of `old` changes hands at the step of `new`, and thus
+/// before a task of `new` can run.
+pub(super) fn takes_work(state: &State, new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    takes_over(state, new, old) || shares_entry_point(old, new)
+}
+
+/// Whether the pruned service `old` would lose its work to `new` even if that has no task.
+pub(crate) fn gives_way(state: &State, old: &ServiceSpec, new: &ServiceSpec, is_new: bool) -> bool {
+    if takes_work(state, new, old) {
+        return true;
+    }
+
+    // The deployment waits for a replica, and prunes only after its start.
+    if new.mode.global.is_none() || old.mode.is_job() {
+        return false;
+    }
+
+    // A global service may be ready without a task, and only its likeness tells a rename.
+    repository_of(old) == repository_of(new) || is_new && old.mode.global.is_some()
+}
+
+/// Whether both specs have the same route, or publish the same port.
+fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let route = one.labels.get(ROUTE_LABEL);
+    if route.is_some() && route == other.labels.get(ROUTE_LABEL) {
+        return true;
+    }
+
+    let taken =
+        BTreeSet::from_iter(one.claimed_ports().map(|port| (port.protocol, port.published_port)));
+    other.claimed_ports().any(|port| {
+        port.published_port != 0 && taken.contains(&(port.protocol, port.published_port))
+    })
 }

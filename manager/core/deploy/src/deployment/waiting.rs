@@ -1,17 +1,18 @@
 //! Decides what a service waits for before its step.
 
+use super::successors::Successors;
 use crate::{
     history::{revision_of, stack_services},
     order::{DependencyGraph, awaits_completion},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_health::Observation;
+use swarm_health::{Observation, Reason, Trouble};
 use swarm_specs::predicates::is_on_node;
 use swarm_state::{DeploymentStep, Stack, State, Task};
 use swarm_types::{
     NodeState, Timestamp,
     access::stack_of,
-    deploy::{DependencyCondition, ServicePhase},
+    deploy::{DependencyCondition, ProgressCause, ServicePhase},
 };
 
 /// A deployment in one state.
@@ -19,6 +20,9 @@ pub(super) struct DeploymentView<'a> {
     pub(super) graph: DependencyGraph<'a>,
     /// The services whose step has begun.
     pub(super) observations: BTreeMap<&'a str, Observation<'a>>,
+    pub(super) successors: Successors<'a>,
+    /// The global services that need a node, and match none.
+    unmatched: BTreeSet<&'a str>,
     phases: BTreeMap<&'a str, ServicePhase>,
     /// Includes those of earlier deployments.
     pub(super) running_migrations: Vec<&'a str>,
@@ -42,18 +46,29 @@ impl<'a> DeploymentView<'a> {
             let service = state.service(step.baseline?.id)?;
             Some((&*step.name, Observation::of(state, service, step.started_at)))
         };
+        let begun = deployment.steps.iter().filter(|step| has_begun(step));
+        let mut observations: BTreeMap<_, _> = begun.filter_map(observe).collect();
+
+        // Such a service waits as a replica without a node does.
+        let successors = Successors::new(state, stack);
+        let mut unmatched = BTreeSet::new();
+        for (name, observed) in &mut observations {
+            if observed.desired == 0 && successors.needs_node(name) {
+                observed.desired = 1;
+                observed.lacks_node = true;
+                unmatched.insert(*name);
+            }
+        }
+
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
 
         Self {
             graph: DependencyGraph::new(
                 ordered.map(|service| (&*service.spec, &service.depends_on[..])),
             ),
-            observations: deployment
-                .steps
-                .iter()
-                .filter(|step| has_begun(step))
-                .filter_map(observe)
-                .collect(),
+            observations,
+            successors,
+            unmatched,
             phases: deployment.steps.iter().map(|step| (&*step.name, step.phase)).collect(),
             running_migrations: if deployment.is_rollback {
                 Vec::new()
@@ -82,16 +97,41 @@ impl<'a> DeploymentView<'a> {
             ));
         }
 
-        let (name, condition) = self
-            .graph
-            .prerequisites(&step.name)
-            .find(|(name, condition)| !self.is_met(name, *condition))?;
+        let mut prerequisites = self.graph.prerequisites(&step.name);
+        let unmet = prerequisites.find(|(name, condition)| !self.is_met(name, *condition));
+        let Some((name, condition)) = unmet else {
+            // The timeout also asks for the steps that have begun.
+            if has_begun(step) {
+                return None;
+            }
+            return self.successors.describe_wait(&step.name, &self.graph);
+        };
+
         let goal = match condition {
             DependencyCondition::Started => "start",
             DependencyCondition::Healthy => "be healthy",
             DependencyCondition::CompletedSuccessfully => "complete",
         };
         Some(format!("waits for {name} to {goal}"))
+    }
+
+    /// Returns `None` if nothing has gone wrong.
+    pub(super) fn find_trouble(
+        &self,
+        state: &State,
+        observed: &Observation<'_>,
+        now: Timestamp,
+    ) -> Option<Trouble> {
+        if !self.unmatched.contains(observed.service.current.spec.name.as_str()) {
+            return observed.find_trouble(state, now);
+        }
+
+        let reason = Reason {
+            text: "no node satisfies its placement".to_owned(),
+            advice: "Correct the placement. If the service shall run nowhere, give it the \
+                     constraint node.id==none.",
+        };
+        Some(Trouble { cause: ProgressCause::NoNode, reason, task: None })
     }
 
     fn is_met(&self, name: &str, condition: DependencyCondition) -> bool {

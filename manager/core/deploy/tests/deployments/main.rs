@@ -10,5 +10,6 @@ mod repairs;
 mod rollback_targets;
 mod rollbacks;
 mod service_progress;
+mod successors;
 mod verdicts;
 mod world;

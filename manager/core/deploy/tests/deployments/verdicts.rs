@@ -471,7 +471,7 @@ fn a_global_service_is_judged_when_its_node_returns() {
 
 #[test]
 fn a_global_service_is_ready_on_paused_nodes_and_without_a_matching_node() {
-    let file = "db=1 global; gpu=1 global nowhere";
+    let file = "db=1 global; gpu=1 global paused";
     let mut world = World::deployed(file);
 
     world.edit_nodes(|node| node.spec.availability = Availability::Pause);

@@ -70,6 +70,10 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                     spec["TaskTemplate"]["Placement"] =
                         json!({"Constraints": ["node.labels.ready==yes"]})
                 }
+                "paused" => {
+                    spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.id == none"]})
+                }
+                "with" => spec["Labels"][placement::WITH_LABEL] = json!(service),
                 "traefik" => {
                     spec["Labels"]["traefik.http.routers.a.rule"] = json!("Host(`a.test`)")
                 }

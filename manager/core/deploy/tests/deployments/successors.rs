@@ -1,0 +1,75 @@
+//! Tests global services without a node, and when a deployment gives up a pruned service.
+
+use crate::world::World;
+use swarm_types::deploy::RollbackScope;
+
+const NO_NODE: &str = "no node satisfies its placement";
+
+#[test]
+fn a_new_global_service_without_a_node_fails_each_attempt() {
+    let mut world = World::deployed("web=1");
+    let file = "web=1; gpu=1 global nowhere";
+
+    let verdicts = [world.deploy(file), world.deploy(file)];
+
+    for verdict in verdicts {
+        assert!(verdict.starts_with("failed") && verdict.ends_with(NO_NODE), "{verdict}");
+    }
+}
+
+#[test]
+fn a_new_global_service_succeeds_when_a_node_gets_its_label() {
+    let mut world = World::new();
+    world.start("gpu=1 global nowhere", RollbackScope::Service);
+    world.run_for(60);
+    assert_eq!(world.deployment().services[0].message, NO_NODE);
+
+    world.edit_nodes(|node| node.spec.labels.extend([("ready".to_owned(), "yes".to_owned())]));
+
+    assert_eq!(world.finish(), "succeeded");
+    assert_eq!(world.running("gpu"), ["1", "1"]);
+}
+
+#[test]
+fn a_global_service_that_was_paused_on_purpose_needs_no_node() {
+    let mut world = World::deployed("gpu=1 global");
+    world.update("gpu=1 global paused");
+    world.run_for(30);
+
+    let verdict = world.deploy("gpu=2 global nowhere; new=3 global paused");
+
+    assert_eq!(verdict, "succeeded");
+}
+
+#[test]
+fn a_global_service_stays_if_its_successor_loses_its_partner() {
+    // With a host port, the old service would have to go before the new one starts.
+    for (port, reason) in [("", NO_NODE), ("port", "so it does not replace old")] {
+        let mut world = World::deployed(&format!("db=2; old=1 global {port}"));
+
+        let verdict = world.deploy(&format!("db=2 x0; new=1 global with:db {port}"));
+
+        assert!(verdict.starts_with("failed") && verdict.ends_with(reason), "{verdict}");
+        assert_eq!(world.running("old"), ["1", "1"], "{port}");
+    }
+}
+
+#[test]
+fn a_global_service_makes_way_for_a_successor_with_a_new_partner() {
+    let mut world = World::deployed("old=1 global port");
+
+    let verdict = world.deploy("db=2; new=1 global with:db port");
+
+    assert_eq!(verdict, "succeeded");
+    assert_eq!((world.images().as_str(), world.running("new")), ("db=2 new=1", vec!["1"]));
+}
+
+#[test]
+fn a_service_stays_if_its_optional_successor_fails() {
+    let mut world = World::deployed("old=1 global; web=2");
+
+    let verdict = world.deploy("new=bad global; web=2 wanted:new");
+
+    assert!(verdict.starts_with("failed service new"), "{verdict}");
+    assert_eq!(world.running("old"), ["1", "1"]);
+}
