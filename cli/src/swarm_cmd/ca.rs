@@ -5,16 +5,19 @@ use super::{external_ca::external_ca, stored_spec::stored_spec};
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
-use crate::output::{print, print_line, print_raw, terminal_width};
+use crate::output::{print, print_line, print_raw, terminal_width, warn};
 use crate::service::flags::parse::duration;
 use crate::service::progress::{ProgressMessage, Screen};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_files::beneath::read_input_text;
-use swarm_types::{ExternalCa, Nanos, Node, Swarm, TlsInfo};
+use swarm_types::{ExternalCa, Nanos, Node, NodeState, Swarm, TlsInfo};
 use tokio::signal::unix::{SignalKind, signal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The wait ends if no node gets further for this long. It covers an election, and several attempts
+/// at an external CA.
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct CaArgs {
@@ -128,11 +131,13 @@ fn show(swarm: &Swarm) -> CliResult {
     print_line(root)
 }
 
-/// Waits for the rotation to finish. Fails on SIGINT; the rotation then continues in the
-/// cluster.
+/// Waits for the rotation to finish, but not for a node that is down. After a failure or SIGINT the
+/// rotation continues in the cluster.
 async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Swarm> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut screen = terminal_width().map_or_else(Screen::plain, Screen::terminal);
+    let mut last_step = None;
+    let mut progressed_at = Instant::now();
 
     loop {
         let swarm: Swarm = cli.api.get("/swarm").await?;
@@ -143,10 +148,27 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Swarm> {
             print_raw(&text)?;
         }
 
-        if !swarm.root_rotation_in_progress
-            && nodes.iter().all(|node| trusts(&swarm.tls_info, node))
-        {
+        let lagging = list_lagging_nodes(&swarm, &nodes);
+        let are_all_down = lagging.iter().all(|node| node.status.state == NodeState::Down);
+        if !swarm.root_rotation_in_progress && are_all_down {
+            if !lagging.is_empty() {
+                let names = name_nodes(&lagging);
+                warn(&format!(
+                    "WARNING: these nodes are down, and still trust the old root: {names}"
+                ));
+            }
             return Ok(swarm);
+        }
+        if are_all_down && !lagging.is_empty() {
+            return Err(explain_unfinished("are down", &lagging));
+        }
+
+        let step = Some((swarm.root_rotation_in_progress, lagging.len()));
+        if step != last_step {
+            last_step = step;
+            progressed_at = Instant::now();
+        } else if progressed_at.elapsed() >= STALL_TIMEOUT {
+            return Err(explain_unfinished("do not follow it", &lagging));
         }
 
         tokio::select! {
@@ -162,6 +184,37 @@ async fn until_rotated(quiet: bool, cli: &Cli) -> CliResult<Swarm> {
             }
         }
     }
+}
+
+/// The nodes first get new certificates, and then the new root.
+fn list_lagging_nodes<'a>(swarm: &Swarm, nodes: &'a [Node]) -> Vec<&'a Node> {
+    let is_done: fn(&TlsInfo, &Node) -> bool =
+        if swarm.root_rotation_in_progress { has_issuer } else { trusts };
+    nodes.iter().filter(|node| !is_done(&swarm.tls_info, node)).collect()
+}
+
+fn explain_unfinished(reason: &str, lagging: &[&Node]) -> CliError {
+    if lagging.is_empty() {
+        return "the leader has not completed the rotation; see `swarm doctor`".into();
+    }
+
+    CliError::new(format!(
+        "the rotation is not complete, because these nodes {reason}: {}\n\
+         It completes by itself when they have a new certificate, or after `swarm node rm`. \
+         `swarm info` shows whether it is still in progress.",
+        name_nodes(lagging)
+    ))
+}
+
+fn name_nodes(nodes: &[&Node]) -> String {
+    let mut names = Vec::new();
+    for node in nodes {
+        let hostname = node.description.hostname.as_str();
+        names.push(if hostname.is_empty() { node.id.as_str() } else { hostname });
+    }
+
+    names.sort_unstable();
+    names.join(", ")
 }
 
 /// Whether the node's certificate has the desired issuer.

@@ -10,6 +10,7 @@ mod commands;
 mod drains;
 mod messages;
 mod removals;
+mod rotations;
 mod stacks;
 mod streams;
 mod support;
