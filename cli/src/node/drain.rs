@@ -1,5 +1,5 @@
-//! `node drain` and `node update --wait`: check the data on a node, and wait until its tasks run
-//! elsewhere.
+//! `node drain` and the drain of `node update`: check the data on a node, and wait until it is
+//! empty and its tasks run elsewhere.
 
 use super::update::{make_drain_last, read_node, write_node};
 use crate::cli::Cli;
@@ -10,7 +10,7 @@ use crate::query::Filters;
 use crate::quorum::QuorumFlag;
 use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wait_for_slots};
 use crate::volume::moves::{follow_move, start_move};
-use crate::wait::{outlast_outage, require};
+use crate::wait::{outlast_outage, poll, require};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use swarm_client::paths;
@@ -25,6 +25,9 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node reports on a new volume within six seconds. After this time, the command says that the
 /// report is missing.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// An old task stops at the latest ten minutes after its replacement should have started. This
+/// leaves time for that stop, and for the tasks that go one at a time.
+const STOPS_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct DrainArgs {
@@ -278,45 +281,96 @@ pub(crate) async fn wait_until_empty(
     staying: &[TaskId],
     cli: &Cli,
 ) -> CliResult {
-    let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
     let mut screen = Screen::for_stdout();
     loop {
-        let tasks: Vec<Task> = outlast_outage(async || Ok(cli.api.get(&path).await?)).await?;
-        // A task without a service is the network attachment of a standalone container, which a
-        // drain does not move.
-        let remaining = tasks
-            .iter()
-            .filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
-        let (mut waiting, stopping): (Vec<&Task>, Vec<&Task>) =
-            remaining.partition(|task| task.desired_state.is_desired());
-        waiting.retain(|task| !staying.contains(&task.id));
-
-        let mut text =
-            format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
-        // A member whose stop is held has the reason as its error.
-        if let Some(held) = waiting.iter().find(|task| !task.status.err.is_empty()) {
-            text = format!("{text}: {}", held.status.err);
-        }
+        let (progress, text) = outlast_outage(async || read_drain(id, staying, cli).await).await?;
         let line = ProgressMessage::Line { id: "tasks".to_owned(), text, bar: None };
         print_raw(&screen.draw(&line))?;
 
-        let node: Node =
-            outlast_outage(async || Ok(cli.api.get(&format!("/nodes/{id}")).await?)).await?;
-        if node.spec.availability != Availability::Drain {
-            return Err(CliError::new(format!(
-                "the availability of node {name} changed to {}",
-                node.spec.availability
-            )));
+        match progress {
+            DrainProgress::Pending => tokio::time::sleep(POLL_INTERVAL).await,
+            DrainProgress::Empty => return print_line(&format!("Node {name} is drained.")),
+            DrainProgress::NodeDown => return Err(describe_down_node(name).into()),
+            DrainProgress::Ended(availability) => return Err(describe_end(name, availability)),
         }
-        if waiting.is_empty() && stopping.is_empty() {
-            return print_line(&format!("Node {name} is drained."));
-        }
-        if node.status.state == NodeState::Down {
-            return Err(CliError::new(format!(
-                "node {name} is down and cannot confirm that its tasks have stopped"
-            )));
-        }
-
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Like [`wait_until_empty`], for a command whose output is only the name of the node. It only
+/// warns of a node that is down, because an operator drains a dead host before its removal.
+pub(super) async fn wait_for_stops(id: NodeId, name: &str, cli: &Cli) -> CliResult {
+    let result = poll(STOPS_TIMEOUT, async || {
+        match outlast_outage(async || read_drain(id, &[], cli).await).await {
+            Ok((DrainProgress::Pending, text)) => {
+                Err(CliError::new(format!("node {name} still has tasks: {text}")))
+            }
+            // A failed read is final too, because a client may have removed the node.
+            last_read => Ok(last_read),
+        }
+    })
+    .await;
+
+    let last_read =
+        result.map_err(|error| format!("{error}\nThe drain is stored, and goes on."))?;
+    let (progress, _) = last_read?;
+    match progress {
+        DrainProgress::NodeDown => warn(&format!("WARNING: {}", describe_down_node(name))),
+        DrainProgress::Ended(availability) => return Err(describe_end(name, availability)),
+        DrainProgress::Pending | DrainProgress::Empty => {}
+    }
+    Ok(())
+}
+
+enum DrainProgress {
+    Pending,
+    Empty,
+    /// The node has not reported the end of all its tasks.
+    NodeDown,
+    /// Another client has given the node this availability.
+    Ended(Availability),
+}
+
+/// Also returns a line that counts the remaining tasks.
+async fn read_drain(
+    id: NodeId,
+    staying: &[TaskId],
+    cli: &Cli,
+) -> CliResult<(DrainProgress, String)> {
+    let path = Filters::from_flags(&[format!("node={id}")]).url("/tasks", &[]);
+    let tasks: Vec<Task> = cli.api.get(&path).await?;
+
+    // A task without a service is the network attachment of a standalone container, which a drain
+    // does not move.
+    let remaining =
+        tasks.iter().filter(|task| task.service_id.is_some() && !task.status.state.is_terminal());
+    let (mut waiting, stopping): (Vec<&Task>, Vec<&Task>) =
+        remaining.partition(|task| task.desired_state.is_desired());
+    waiting.retain(|task| !staying.contains(&task.id));
+
+    let mut text =
+        format!("{} waiting for a replacement, {} stopping", waiting.len(), stopping.len());
+    // A member whose stop is held has the reason as its error.
+    if let Some(held) = waiting.iter().find(|task| !task.status.err.is_empty()) {
+        text = format!("{text}: {}", held.status.err);
+    }
+
+    let node: Node = cli.api.get(&format!("/nodes/{id}")).await?;
+    let progress = if node.spec.availability != Availability::Drain {
+        DrainProgress::Ended(node.spec.availability)
+    } else if waiting.is_empty() && stopping.is_empty() {
+        DrainProgress::Empty
+    } else if node.status.state == NodeState::Down {
+        DrainProgress::NodeDown
+    } else {
+        DrainProgress::Pending
+    };
+    Ok((progress, text))
+}
+
+fn describe_down_node(name: &str) -> String {
+    format!("node {name} is down and cannot confirm that its tasks have stopped")
+}
+
+fn describe_end(name: &str, availability: Availability) -> CliError {
+    CliError::new(format!("the availability of node {name} changed to {availability}"))
 }

@@ -31,10 +31,7 @@ pub(super) async fn promote(nodes: &[String], cli: &Cli) -> CliResult {
         if !is_down {
             promoted.push((name.as_str(), id));
         } else if is_changed {
-            warn(&format!(
-                "Node {name} is down and becomes a manager when it returns. `swarm info` on that \
-                 host names the cause, such as a wrong clock."
-            ));
+            warn_of_late_promotion(name);
         }
     }
 
@@ -63,6 +60,30 @@ pub(super) async fn demote(nodes: &[String], cli: &Cli) -> CliResult {
     let Some(name) = own_name else { return Ok(()) };
     store_role(name, read_node(name, cli).await?, Role::Worker, cli).await?;
     wait_until_own_manager_stops(name, cli).await
+}
+
+/// Waits for the stored role of a node whose manager does not serve this client.
+pub(super) async fn wait_for_role(
+    name: &str,
+    node: &StoredNode,
+    role: Role,
+    cli: &Cli,
+) -> CliResult {
+    match role {
+        Role::Worker => wait_until_demoted(&[(name, node.id)], cli).await,
+        Role::Manager if node.status.state == NodeState::Down => {
+            warn_of_late_promotion(name);
+            Ok(())
+        }
+        Role::Manager => wait_until_reachable(&[(name, node.id)], cli).await,
+    }
+}
+
+fn warn_of_late_promotion(name: &str) {
+    warn(&format!(
+        "Node {name} is down and becomes a manager when it returns. `swarm info` on that host \
+         names the cause, such as a wrong clock."
+    ));
 }
 
 /// Returns whether the node had another role.
@@ -99,7 +120,7 @@ async fn wait_until_demoted(demoted: &[(&str, NodeId)], cli: &Cli) -> CliResult 
     result.map_err(|error| explain_pending_demotion(&error))
 }
 
-async fn wait_until_own_manager_stops(name: &str, cli: &Cli) -> CliResult {
+pub(super) async fn wait_until_own_manager_stops(name: &str, cli: &Cli) -> CliResult {
     // The port for users closes with its manager, and a client cannot tell that from an outage.
     if cli.tls_address.is_some() {
         return Ok(());

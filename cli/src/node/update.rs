@@ -1,15 +1,16 @@
 //! `node update`: changes the availability, role and labels of a node.
 
+use super::role::{wait_for_role, wait_until_own_manager_stops};
 use crate::cli::Cli;
 use crate::command_line::{BooleanFlag as _, Invocation};
 use crate::error::{CliError, CliResult};
-use crate::output::print_line;
+use crate::output::{print_line, warn};
 use crate::query::escape;
 use crate::quorum::QuorumFlag;
 use crate::service::flags::parse;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use swarm_types::{NodeId, REBOOT_LABEL, Version, record_lasting_drain};
+use swarm_types::{NodeId, REBOOT_LABEL, Role, Version, record_lasting_drain};
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
@@ -25,7 +26,10 @@ pub(crate) struct UpdateArgs {
     /// Remove a node label if exists
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
-    /// Wait until the tasks of a drained node run elsewhere
+    /// Exit immediately instead of waiting for the drain or the new role
+    #[arg(short = 'd', long, boolean_flag())]
+    detach: Option<bool>,
+    /// Also wait until the tasks of a drained node run elsewhere
     #[arg(long, boolean_flag())]
     wait: Option<bool>,
     #[command(flatten)]
@@ -82,6 +86,10 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     let wait = args.wait.unwrap_or_default();
     let availability = node.spec.get("Availability").and_then(Value::as_str);
     let is_drained = availability.is_some_and(|word| word.eq_ignore_ascii_case("drain"));
+    let detach = args.detach.unwrap_or_default();
+    if wait && detach {
+        return Err("--wait and --detach exclude each other".into());
+    }
     if wait && !is_drained {
         return Err("--wait requires --availability drain".into());
     }
@@ -96,8 +104,34 @@ pub(super) async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli
     write_node(&node, quorum, cli).await?;
     print_line(name)?;
 
-    let Some(slots) = slots else { return Ok(()) };
-    super::drain::wait_until_moved(node.id, name, &slots, cli).await
+    if detach {
+        return Ok(());
+    }
+
+    // The managers have accepted the word.
+    let role = args.role.as_deref().and_then(|word| word.parse::<Role>().ok());
+    if role == Some(Role::Worker) && cli.api.swarm_info().await?.node_id == node.id.as_str() {
+        wait_until_own_manager_stops(name, cli).await?;
+
+        let unseen =
+            format!("a worker cannot follow its drain; run `swarm node drain {name}` on a manager");
+        if wait {
+            return Err(unseen.into());
+        }
+        if drains {
+            warn(&format!("WARNING: {unseen}"));
+        }
+        return Ok(());
+    }
+    if let Some(role) = role {
+        wait_for_role(name, &node, role, cli).await?;
+    }
+
+    match slots {
+        Some(slots) => super::drain::wait_until_moved(node.id, name, &slots, cli).await,
+        None if drains => super::drain::wait_for_stops(node.id, name, cli).await,
+        None => Ok(()),
+    }
 }
 
 /// Takes over the drain of an unfinished reboot, so that the tasks that it keeps move too.
@@ -146,6 +180,7 @@ mod tests {
             availability: None,
             label_add: Vec::new(),
             label_rm: Vec::new(),
+            detach: None,
             wait: None,
             quorum: QuorumFlag::default(),
             nodes: Vec::new(),

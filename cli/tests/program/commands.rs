@@ -138,7 +138,7 @@ fn inspect_preserves_the_daemon_json() {
 fn nodes_are_changed_and_removed() {
     let daemon = daemon();
     assert_eq!(
-        daemon.run("node update --availability drain --label-add a=b --label-rm rack host-2"),
+        daemon.run("node update -d --availability drain --label-add a=b --label-rm rack host-2"),
         CliOutput::ok("host-2\n")
     );
     assert_eq!(
@@ -197,6 +197,17 @@ fn a_promotion_waits_until_the_manager_is_reachable() {
     assert_eq!(run, CliOutput::ok("Node host-2 promoted to a manager in the swarm.\n"));
     assert_eq!(daemon.writes()[0].body["Role"], "manager");
     assert_eq!(count_node_reads(&daemon), 4);
+}
+
+#[test]
+fn an_update_of_the_role_waits_unless_it_detaches() {
+    for (flags, reads) in [("", 4), ("--detach", 1)] {
+        let daemon = daemon_with_joining_manager("worker", "ready");
+
+        let run = daemon.run(&format!("node update --role manager {flags} host-2"));
+
+        assert_eq!((run, count_node_reads(&daemon)), (CliOutput::ok("host-2\n"), reads));
+    }
 }
 
 #[test]

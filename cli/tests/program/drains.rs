@@ -50,6 +50,32 @@ fn the_wait_for_a_drain_fails_if_the_node_cannot_become_empty() {
 }
 
 #[test]
+fn an_update_to_drain_waits_for_the_stops_and_only_names_a_down_node() {
+    const DOWN: &str = "WARNING: node h1 is down and cannot confirm that its tasks have stopped\n";
+
+    for (state, flags, listings, warning) in
+        [("ready", "", 3, ""), ("ready", "--detach", 0, ""), ("down", "", 1, DOWN)]
+    {
+        let mut cluster = ScriptedCluster::with_verdicts(&[verdict("failed", "no node", "")]);
+        cluster.node["Status"]["State"] = state.into();
+        cluster.node["Spec"]["Availability"] = "drain".into();
+        cluster.listings = vec![
+            vec![task(1, "running", "running")],
+            vec![task(1, "running", "shutdown")],
+            vec![task(1, "shutdown", "shutdown")],
+        ];
+        let daemon = cluster.serve();
+
+        let run = daemon.run(&format!("node update --availability drain {flags} h1"));
+
+        let reads =
+            daemon.requests().iter().filter(|request| request.route == "GET /tasks").count();
+        assert_eq!((run.out.as_str(), run.err.as_str(), run.code), ("h1\n", warning, 0));
+        assert_eq!(reads, listings, "{state} {flags}");
+    }
+}
+
+#[test]
 fn a_drain_waits_for_the_verdict_on_its_slots() {
     let mut unplaced = verdict("updating", "no node", "no suitable node");
     unplaced["Since"] = "2024-01-02T03:04:05Z".into();

@@ -151,13 +151,13 @@ fn kill_agent(cluster: &Cluster, number: u8) -> Result<()> {
 }
 
 fn the_manager_is_killed(cluster: &Cluster) -> Result<()> {
-    expect_stdout(cluster.swarm(1, &["node", "update", "--role", "manager", "h4"])?, "h4")?;
+    expect_stdout(cluster.swarm(1, &["node", "update", "-d", "--role", "manager", "h4"])?, "h4")?;
     let manager = cluster
         .until("a manager on h4", TIMEOUT, || cluster.agent(4).manager().context("none yet"))?;
     manager.kill()?;
     wait_for_managers(cluster, &[1, 2, 3, 4])?;
     let manager = cluster.agent(4).manager().context("no manager")?;
-    expect_stdout(cluster.swarm(1, &["node", "update", "--role", "worker", "h4"])?, "h4")?;
+    expect_stdout(cluster.swarm(1, &["node", "update", "-d", "--role", "worker", "h4"])?, "h4")?;
     manager.kill()?;
     wait_for_managers(cluster, &[1, 2, 3])
 }
@@ -184,16 +184,17 @@ fn the_leader_is_killed(cluster: &Cluster) -> Result<()> {
     let leader_host = leader(cluster)?;
     let gone = (1..=3).find(|number| *number != leader_host).context("no other manager")?;
     let manager = cluster.agent(leader_host).manager().context("no manager")?;
-    // `node demote` and `node promote` would wait until the role change is complete.
     let name = format!("h{gone}");
-    let update = cluster.swarm(leader_host, &["node", "update", "--role", "worker", &name])?;
+    let update =
+        cluster.swarm(leader_host, &["node", "update", "-d", "--role", "worker", &name])?;
     expect_stdout(update, &name)?;
     manager.kill()?;
     let left: Vec<u8> = (1..=3).filter(|number| *number != gone).collect();
     wait_for_managers(cluster, &left)?;
     let leader_host = leader(cluster)?;
     let manager = cluster.agent(leader_host).manager().context("no manager")?;
-    let update = cluster.swarm(leader_host, &["node", "update", "--role", "manager", &name])?;
+    let update =
+        cluster.swarm(leader_host, &["node", "update", "-d", "--role", "manager", &name])?;
     expect_stdout(update, &name)?;
     manager.kill()?;
     wait_for_managers(cluster, &[1, 2, 3])

@@ -318,7 +318,10 @@ fn no_request_fails(cluster: &Cluster) -> Result<()> {
         update(cluster, "web", "--replicas 3")?;
         cluster.wait_running("web", 3, LONG_TIMEOUT)?;
         cluster
-            .swarm(1, &["node", "update", "--availability", "drain", cluster.host(3).hostname()])?
+            .swarm(
+                1,
+                &["node", "update", "-d", "--availability", "drain", cluster.host(3).hostname()],
+            )?
             .ok()?;
         cluster.until("the drained host is empty", LONG_TIMEOUT, || {
             let left = cluster.containers("web")?;

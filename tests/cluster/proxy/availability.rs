@@ -41,7 +41,7 @@ fn change_shop_under_traffic(cluster: &Cluster) -> Result<()> {
     }
     let (host, _) = cluster.containers("shop")?.pop().context("no task runs")?;
     during_long_request(cluster, || {
-        replace_tasks(cluster, 1, &format!("node update --availability drain h{host}"))
+        replace_tasks(cluster, 1, &format!("node update --detach --availability drain h{host}"))
     })?;
     swarm_stdout(cluster, &format!("node update --availability active h{host}"))?;
     // The drain follows the order of the last update, so no task runs for a moment.

@@ -258,7 +258,7 @@ pub(super) fn of_nodes() -> Vec<Fault> {
         stack,
         breaks: vec![
             Deploy(service.clone()),
-            Swarm("node update --availability drain h2"),
+            Swarm("node update --detach --availability drain h2"),
             Stall(service),
         ],
         check: "tasks",

@@ -65,7 +65,7 @@ pub(crate) fn drain(cluster: &Cluster) -> Result<()> {
         &format!("--name moved --replicas 3 --update-order start-first {FAST} {WEB_1}"),
     )?;
     cluster.wait_running("moved", 3, TIMEOUT)?;
-    swarm_stdout(cluster, "node update --availability drain h3")?;
+    swarm_stdout(cluster, "node update --detach --availability drain h3")?;
     let drained = node_id_of(cluster, 3)?;
     let mut fewest = usize::MAX;
     let left = cluster.until("h3 is empty", TIMEOUT, || {
