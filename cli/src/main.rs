@@ -50,6 +50,7 @@ mod render;
 mod revisions;
 mod route;
 mod service;
+mod settings;
 mod sso;
 mod stack;
 mod suggestion;

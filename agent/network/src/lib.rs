@@ -58,6 +58,7 @@ mod proxy;
 mod resets;
 mod resolver;
 mod routes;
+mod settings;
 mod standalone;
 mod tunnel_key;
 mod tunnel_process;

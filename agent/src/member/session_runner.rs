@@ -21,7 +21,7 @@ use swarm_pki::{LiveIdentity, RootBundle};
 use swarm_protocol::{
     Generation, NodeConfig,
     history::HistoryMarks,
-    questions::{DataPathPresence, TakenPorts},
+    questions::{AppliedSettings, DataPathPresence, TakenPorts},
 };
 use swarm_tasks::{
     images::ImageRpc,
@@ -143,6 +143,7 @@ impl SessionRunner {
             UsageSampler::new(worker.clone(), self.host.networks.clone(), &self.host.engine);
         let allows_streams = self.host.config.remote_access;
         let networks = self.host.networks.clone();
+        let configured = self.host.networks.clone();
         let session = Session {
             tunnel,
             node_id: self.node_id,
@@ -156,6 +157,9 @@ impl SessionRunner {
             question_handlers: QuestionHandlers::default()
                 .with::<DataPathPresence, _>(move |(peer, address)| {
                     networks.clone().probe_peer(peer, address)
+                })
+                .with::<AppliedSettings, _>(move |desired| {
+                    std::future::ready(configured.observe_settings(&desired))
                 })
                 .with::<TakenPorts, _>(|ports| run_blocking(move || observe_taken_ports(&ports))),
             image_server: Some(Arc::new(self.host.images.clone())),

@@ -194,6 +194,10 @@ pub fn promote_canary(id: &str) -> String {
 pub const READ_LEADER_FAULTS: &str = "/swarm/leader-faults";
 /// `GET`: Read the log of a stack, a service or a task.
 pub const READ_LOGS: &str = "/swarm/logs";
+/// `GET`: Read whether this manager has applied the settings of the API port.
+pub const READ_PORT_PROGRESS: &str = "/swarm/settings/port-progress";
+/// `GET`: Ask each node whether it has applied the settings of the cluster.
+pub const READ_SETTINGS_PROGRESS: &str = "/swarm/settings/progress";
 /// `GET`: Test the providers from this manager.
 pub const READ_SSO_FAULTS: &str = "/swarm/sso/faults";
 /// `GET`: Read the newest stack file that a deployment has sent.

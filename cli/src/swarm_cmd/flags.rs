@@ -3,6 +3,7 @@
 use super::proxy_flags::ProxyFlags;
 use crate::command_line::{BooleanFlag as _, values};
 use crate::service::flags::parse::duration;
+use crate::settings::Setting;
 use swarm_types::{Availability, ExternalCa, ImageSharing, Nanos, SwarmSpec};
 
 /// Flags for the cluster spec.
@@ -78,6 +79,21 @@ pub(crate) struct SpecFlags {
 }
 
 impl SpecFlags {
+    /// Returns the settings among the flags that each node applies on its host.
+    pub(super) fn list_node_settings(&self) -> Vec<Setting> {
+        let mut settings = Vec::new();
+        if self.proxy != ProxyFlags::default() {
+            settings.push(Setting::Proxy);
+        }
+        if self.encrypt.is_some() {
+            settings.push(Setting::Encryption);
+        }
+        if self.api.is_some() || self.api_port.is_some() || !self.api_host.is_empty() {
+            settings.push(Setting::ApiPort);
+        }
+        settings
+    }
+
     /// Applies the flags that are set. `ca_cert` is the default certificate for external CAs.
     pub(crate) fn merge(&self, spec: &mut SwarmSpec, ca_cert: &str) {
         let autolock = &mut spec.encryption_config.auto_lock_managers;

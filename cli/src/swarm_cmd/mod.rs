@@ -24,6 +24,7 @@ use crate::doctor::warn_of_setup_problems;
 use crate::error::{CliError, CliResult};
 use crate::output::{print, print_line, warn};
 use crate::query::escape;
+use crate::settings::{Setting, wait_until_applied};
 use autolock_warning::{AutolockChange, warn_of_lagging_managers};
 use ca::CaArgs;
 use flags::{NodeFlags, Pools, SpecFlags};
@@ -123,6 +124,9 @@ pub(crate) struct LeaveArgs {
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct UpdateArgs {
+    /// Exit immediately instead of waiting for the nodes to apply the settings
+    #[arg(short = 'd', long, boolean_flag())]
+    detach: Option<bool>,
     /// Remove an imported middleware, transport or TLS option, such as "auth@file"
     #[arg(long, value_name = "list")]
     proxy_import_rm: Vec<String>,
@@ -209,7 +213,8 @@ async fn init(args: &InitArgs, invocation: &Invocation, cli: &Cli) -> CliResult 
         let commands = "`swarm join-token --rotate`, `node rm` and `stack revoke`";
         restore::warn_of_lost_revocations(cli, commands).await
     } else {
-        confirm_encryption(&args.spec, cli).await
+        confirm_encryption(&args.spec, cli).await?;
+        wait_until_applied(&args.spec.list_node_settings(), cli).await
     }
 }
 
@@ -364,7 +369,6 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     cli.api.post_empty(&format!("/swarm/update?version={}", version.index), Some(&body)).await?;
 
     print_line("Swarm updated.")?;
-    print_hints(&args.spec)?;
 
     let was_locked = swarm.spec.encryption_config.auto_lock_managers;
     match (was_locked, args.spec.autolock) {
@@ -376,7 +380,23 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
         _ => {}
     }
 
-    confirm_encryption(&args.spec, cli).await
+    confirm_encryption(&args.spec, cli).await?;
+
+    // A client on the port for users loses that port, and cannot tell that from an outage.
+    let loses_port = cli.tls_address.is_some() && api_port(&spec) != api_port(&swarm.spec);
+    if !args.detach.unwrap_or_default() && !loses_port {
+        let mut settings = args.spec.list_node_settings();
+        if !args.proxy_import_rm.is_empty() {
+            settings.push(Setting::Proxy);
+        }
+        wait_until_applied(&settings, cli).await?;
+    }
+
+    print_hints(&args.spec)
+}
+
+fn api_port(spec: &SwarmSpec) -> Option<u16> {
+    spec.api.as_ref().filter(|api| api.enabled).map(|api| api.port)
 }
 
 async fn warn_of_stale_proxy(cli: &Cli) -> CliResult {

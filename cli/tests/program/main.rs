@@ -11,6 +11,7 @@ mod drains;
 mod messages;
 mod removals;
 mod rotations;
+mod settings;
 mod stacks;
 mod streams;
 mod support;

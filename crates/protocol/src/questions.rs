@@ -24,7 +24,9 @@
 use crate::CodecError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
-use swarm_types::{NodeId, PortProtocol, causes::TakenPort, msgpack};
+use swarm_types::{
+    NodeId, PortProtocol, ProxySpec, causes::TakenPort, msgpack, settings::SettingStatus,
+};
 
 /// A node with a longer response counts as silent. With this limit, the responses of 4,000 nodes
 /// fit into one response between managers.
@@ -69,6 +71,28 @@ impl Question for TakenPorts {
     const TIME_LIMIT: Duration = Duration::from_millis(750);
     type Request = Vec<(PortProtocol, u16)>;
     type Response = Vec<TakenPort>;
+}
+
+/// Asks whether the node has applied these settings of the cluster.
+pub enum AppliedSettings {}
+
+impl Question for AppliedSettings {
+    const NAME: &str = "applied-settings";
+    type Request = DesiredSettings;
+    type Response = ObservedSettings;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DesiredSettings {
+    pub encrypts_all: bool,
+    /// `None` for a node that should run no proxy. It must not get the hashes of the passwords.
+    pub proxy: Option<ProxySpec>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedSettings {
+    pub proxy: SettingStatus,
+    pub encryption: SettingStatus,
 }
 
 /// The nodes that a question is for.

@@ -93,7 +93,7 @@ pub use registries::*;
 pub use release::Release;
 pub use responses::finding::{Finding, Severity};
 pub use responses::routes::DnsZoneStatus;
-pub use responses::{alerts, diagnosis, distribution, network_inspection, routes};
+pub use responses::{alerts, diagnosis, distribution, network_inspection, routes, settings};
 pub use service::*;
 pub use swarm::*;
 pub use task::*;

@@ -18,7 +18,7 @@ use swarm_nodes::{
 use swarm_pki::ClockFault;
 use swarm_store::Store;
 use swarm_types::{NodeId, RemoteManager};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 /// A request extension: another manager forwarded this request, so it is not forwarded again.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +51,16 @@ pub struct ForwardError {
     pub sent: bool,
 }
 
+/// What the listener of this manager has made of the port for users.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum PortStatus {
+    #[default]
+    Closed,
+    Open(u16),
+    /// The listener keeps trying. The text has the reason.
+    Failed(u16, String),
+}
+
 /// The controllers share the public fields.
 #[derive(Clone)]
 pub struct Context {
@@ -62,6 +72,7 @@ pub struct Context {
     pub(crate) node_id: NodeId,
     /// Serializes the writes of browser sessions and logins, and of the settings that end them.
     pub(crate) sessions_lock: Arc<Mutex<()>>,
+    pub(crate) port_status_tx: watch::Sender<PortStatus>,
     pub(crate) summarizer: Arc<Summarizer>,
     pub(crate) events: EventLog,
     pub(crate) logs: Logs,
@@ -94,6 +105,7 @@ impl Context {
             forward,
             node_id,
             sessions_lock: Arc::default(),
+            port_status_tx: watch::Sender::default(),
             summarizer: Arc::default(),
             events,
             logs,

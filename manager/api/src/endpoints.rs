@@ -6,7 +6,10 @@
 
 use crate::{
     Context, backups,
-    cluster::{self, alerts, audit_log, doctor, events},
+    cluster::{
+        self, alerts, audit_log, doctor, events,
+        settings::{self, PORT_PROGRESS_PATH},
+    },
     networks::{self, diagnose},
     nodes::{self, rebalance},
     payloads, registries, routes,
@@ -34,10 +37,11 @@ pub(crate) const CREATE_SESSION_PATH: &str = "/swarm/sessions/create";
 pub(crate) const STORE_SSO_LOGIN_PATH: &str = "/swarm/sso/verified-logins";
 pub(crate) const VOLUME_IMPORTS_PATH: &str = "/swarm/volume-imports";
 /// Only managers call these, so the API port does not serve them.
-pub(crate) const INTERNAL_PATHS: [&str; 6] = [
+pub(crate) const INTERNAL_PATHS: [&str; 7] = [
     AUDIT_RECORDS_PATH,
     CREATE_SESSION_PATH,
     LEADER_FAULTS_PATH,
+    PORT_PROGRESS_PATH,
     SSO_FAULTS_PATH,
     STORE_SSO_LOGIN_PATH,
     VOLUME_IMPORTS_PATH,
@@ -89,6 +93,14 @@ declare_endpoints! {
     /// serve it.
     endpoint("GET", LEADER_FAULTS_PATH, "swarm.leader-faults", Cluster, LeaderRead(|c, _, v| doctor::read_leader_faults(c, v)))
         => read_leader_faults() -> 200 serde_json::Value;
+    /// Ask each node whether it has applied the settings of the cluster. Serves the wait of
+    /// `swarm update`. It covers the proxy, the encryption and the API port.
+    endpoint("GET", "/swarm/settings/progress", "swarm.settings-progress", Cluster, LeaderFanOutRead(|c, _, v| settings::read_progress(c, v).boxed()))
+        => read_settings_progress() -> 200 Vec<swarm_types::settings::NodeSettingsProgress>;
+    /// Read whether this manager has applied the settings of the API port. Only managers call it.
+    /// The API port does not serve it.
+    endpoint("GET", PORT_PROGRESS_PATH, "swarm.port-progress", Cluster, Read(|c, _, v| settings::read_port_progress(c, v)))
+        => read_port_progress() -> 200 serde_json::Value;
     /// List the routes of the reverse proxy with their certificates and problems. Serves
     /// `swarm route ls` and `swarm route ca`. The response has no keys.
     endpoint("GET", "/swarm/routes", "route.list", Right::Read, Read(routes::list)) => list_routes() -> 200 RouteList;

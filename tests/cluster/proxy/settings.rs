@@ -140,7 +140,7 @@ pub(super) fn ports_have_one_holder(cluster: &Cluster) -> Result<()> {
     ])?
     .ok()?;
     cluster.until("another program on port 80", TIMEOUT, || host.http_get((host.ip(), 80), "/"))?;
-    swarm_stdout(cluster, "update --proxy=on")?;
+    expect_failure(cluster, "update --proxy=on", 1, "h2: the proxy cannot start")?;
     let reported = cluster.until("the finding of the doctor", TIMEOUT, || {
         let findings = swarm(cluster, "doctor")?;
         ensure!(

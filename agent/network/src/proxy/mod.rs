@@ -63,6 +63,8 @@ pub struct ProxyStatus {
     pub is_desired: Option<bool>,
     /// Whether a proxy has confirmed a config of this agent.
     pub is_serving: bool,
+    /// Whether that proxy also has the current program and ports.
+    pub is_current: bool,
     pub problems: Vec<String>,
     pub port_refusals: Vec<PortRefusal>,
     /// The ports that keep the proxy from starting.
@@ -106,6 +108,8 @@ pub(super) struct ProxyLoop {
     status_tx: watch::Sender<ProxyStatus>,
     is_desired: Option<bool>,
     connection: Option<ProxyConnection>,
+    /// Whether the process behind `connection` needs no successor.
+    is_current: bool,
     /// The process that has not taken over the control socket yet, with its launch id.
     starting: Option<(Child, String)>,
     launch_error: Option<String>,
@@ -132,6 +136,7 @@ impl ProxyLoop {
             status_tx: watch::Sender::default(),
             is_desired: None,
             connection: None,
+            is_current: false,
             starting: None,
             launch_error: None,
             taken_ports: Vec::new(),
@@ -300,11 +305,11 @@ impl ProxyLoop {
     /// Starts a process if none runs, or if the running one is outdated.
     fn ensure_process(&mut self, spec: &ProxySpec) {
         let launch_id = self.launcher.launch_id(spec);
-        let is_current = match (&self.connection, &launch_id) {
+        self.is_current = match (&self.connection, &launch_id) {
             (Some(connection), Ok(id)) => *id == connection.launch_id,
             _ => false,
         };
-        if is_current {
+        if self.is_current {
             self.launch_error = None;
             return;
         }
@@ -362,6 +367,7 @@ impl ProxyLoop {
             ProxyStatus {
                 is_desired: self.is_desired,
                 is_serving,
+                is_current: is_serving && self.is_current,
                 problems,
                 port_refusals,
                 taken_ports,

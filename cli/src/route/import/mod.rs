@@ -29,6 +29,7 @@ use crate::{
     error::CliResult,
     output::print_line,
     prompt::confirm,
+    settings::{Setting, wait_until_applied},
     system::list_proxy_settings,
 };
 use sources::TraefikConfig;
@@ -136,6 +137,10 @@ pub(super) async fn run(args: ImportArgs, invocation: &Invocation, cli: &Cli) ->
     }
 
     cli.api.post::<RouteImportPlan>(&path, &request).await?;
+    if stored.enabled {
+        wait_until_applied(&[Setting::Proxy], cli).await?;
+    }
+
     print_line(if stored.enabled {
         "Imported. See 'swarm route ls'."
     } else {

@@ -6,3 +6,4 @@ pub mod distribution;
 pub(crate) mod finding;
 pub mod network_inspection;
 pub mod routes;
+pub mod settings;

@@ -6,6 +6,7 @@ pub(crate) mod audit_log;
 pub(crate) mod doctor;
 pub(crate) mod encryption;
 pub(crate) mod events;
+pub(crate) mod settings;
 
 use crate::Context;
 use admission::UpdateSwarm;

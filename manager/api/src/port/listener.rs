@@ -2,7 +2,10 @@
 //! connections.
 
 use super::{Port, authentication::Peer, connection::Connection, limits::source_of};
-use crate::users::credentials::{LOOPBACK_NAMES, Proof, user_ca};
+use crate::{
+    context::PortStatus,
+    users::credentials::{LOOPBACK_NAMES, Proof, user_ca},
+};
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use rustls::{ServerConfig, server::Acceptor};
@@ -53,13 +56,14 @@ impl Port {
         Box::pin(async move {
             let mut cluster_rx = self.context.store.watch_cluster();
             let desired = || self.context.store.state().api_port().map(|api| api.port);
+            let status_tx = &self.context.port_status_tx;
 
             loop {
                 let number = desired();
                 let serve = async {
                     let Some(number) = number else { return std::future::pending().await };
-                    self.accept(bind_with_retries(number, &fault_tx).await, addresses_rx.clone())
-                        .await
+                    let listener = bind_with_retries(number, &fault_tx, status_tx).await;
+                    self.accept(listener, addresses_rx.clone()).await
                 };
                 let change = async {
                     while desired() == number {
@@ -73,6 +77,7 @@ impl Port {
                     change = change => if change.is_none() { return },
                 }
                 fault_tx.send_replace(None);
+                status_tx.send_replace(PortStatus::Closed);
             }
         })
     }
@@ -121,7 +126,11 @@ impl Port {
     }
 }
 
-async fn bind_with_retries(port: u16, fault_tx: &watch::Sender<Option<Finding>>) -> TcpListener {
+async fn bind_with_retries(
+    port: u16,
+    fault_tx: &watch::Sender<Option<Finding>>,
+    status_tx: &watch::Sender<PortStatus>,
+) -> TcpListener {
     const ADVICE: &str =
         "Stop the program that has the port, or choose another with `swarm update --api-port`";
 
@@ -129,6 +138,7 @@ async fn bind_with_retries(port: u16, fault_tx: &watch::Sender<Option<Finding>>)
         match bind(port) {
             Ok(listener) => {
                 fault_tx.send_replace(None);
+                status_tx.send_replace(PortStatus::Open(port));
                 tracing::info!(port, "the API port is open");
                 return listener;
             }
@@ -138,6 +148,7 @@ async fn bind_with_retries(port: u16, fault_tx: &watch::Sender<Option<Finding>>)
                     format!("the manager cannot open the API port {port}: {error}"),
                     ADVICE,
                 );
+                status_tx.send_replace(PortStatus::Failed(port, finding.message.clone()));
                 if fault_tx.send_replace(Some(finding)).is_none() {
                     tracing::error!(port, %error, "could not open the API port; retrying");
                 }

@@ -8,6 +8,7 @@ mod issuers;
 mod node_reports;
 mod revocation;
 mod route_table;
+mod settings;
 mod sso;
 mod summaries;
 mod users;

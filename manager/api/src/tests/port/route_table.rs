@@ -26,6 +26,8 @@ const EXPECTATIONS: &str = "
     GET /swarm/networks/diagnose root 200 403
     GET /swarm/doctor root 200 403
     GET /swarm/leader-faults none 403 403
+    GET /swarm/settings/progress root 200 403
+    GET /swarm/settings/port-progress none 403 403
     GET /swarm/routes viewer 200 200
     POST /swarm/routes/import root 400 403
     POST /swarm/dns-zones/{id} root 400 403
