@@ -7,8 +7,7 @@
 //! remedy. The plan only warns of it.
 
 use crate::{
-    deployment::takes_over,
-    history::repository_of,
+    deployment::gives_way,
     order::{DependencyGraph, sort_topologically},
     volume_settings::find_unchangeable_volume,
 };
@@ -21,9 +20,7 @@ use swarm_planner::{
 };
 use swarm_specs::SpecConstraints;
 use swarm_state::{Service, State};
-use swarm_types::{
-    NodeId, ROUTE_LABEL, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL,
-};
+use swarm_types::{NodeId, ServiceId, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
@@ -170,6 +167,7 @@ impl PlannedStack<'_> {
             return None;
         }
 
+        let is_new = self.before.service(successor.id).is_none();
         let replaced = self
             .pruned
             .iter()
@@ -178,7 +176,9 @@ impl PlannedStack<'_> {
             .filter(|old| {
                 !matches_no_node(self.before, old, &list_excluded_nodes(self.before, old))
             })
-            .find(|old| self.gives_way(&old.current.spec, successor))?;
+            .find(|old| {
+                gives_way(self.before, &old.current.spec, &successor.current.spec, is_new)
+            })?;
 
         Some(Infeasibility::SuccessorWithoutNode {
             successor: name_of(successor),
@@ -205,24 +205,6 @@ impl PlannedStack<'_> {
         }
 
         resolve_rivals(self.after, &service.current.spec).into_iter().any(|rival| is_moved(rival))
-    }
-
-    /// Whether the pruned service would lose its work although no task of `successor` runs.
-    fn gives_way(&self, old: &ServiceSpec, successor: &Service) -> bool {
-        // The data, the ports and the route change hands at the step of the successor.
-        let new = &*successor.current.spec;
-        if takes_over(self.before, new, old) || shares_entry_point(old, new) {
-            return true;
-        }
-
-        // The deployment waits for a replica, and prunes only after its start.
-        if new.mode.global.is_none() || old.mode.is_job() {
-            return false;
-        }
-
-        // A global service is ready without a task, and only its likeness tells a rename.
-        let is_new = self.before.service(successor.id).is_none();
-        repository_of(old) == repository_of(new) || is_new && old.mode.global.is_some()
     }
 
     fn find_missing_partner(&self, follower: &Service) -> Option<Infeasibility> {
@@ -359,20 +341,6 @@ fn matches_no_node(state: &State, service: &Service, excluded: &BTreeSet<NodeId>
 
     let has_rules = !constraints.is_empty() || !excluded.is_empty();
     has_rules && !has_node
-}
-
-/// Whether both specs have the same route, or publish the same port.
-fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let route = one.labels.get(ROUTE_LABEL);
-    if route.is_some() && route == other.labels.get(ROUTE_LABEL) {
-        return true;
-    }
-
-    let taken =
-        BTreeSet::from_iter(one.claimed_ports().map(|port| (port.protocol, port.published_port)));
-    other.claimed_ports().any(|port| {
-        port.published_port != 0 && taken.contains(&(port.protocol, port.published_port))
-    })
 }
 
 /// A global service that matches no node is ready with no task at all.

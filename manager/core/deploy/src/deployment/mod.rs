@@ -18,6 +18,7 @@ pub use progress::stack_deployment;
 pub use service_progress::service_progress;
 pub use start::{DeploymentOptions, start_deployment};
 pub use steps::{StackWriter, advance_deployment};
+pub(crate) use takeover::gives_way;
 pub use takeover::takes_over;
 pub use verdict::{fail_deployment, orphan_deadline};
 
