@@ -26,11 +26,9 @@ pub enum ComposeError {
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]
     VersionMismatch { first: String, second: String },
-    #[error(
-        "invalid interpolation format for {path}: \"{text}\"; you may need to escape any $ with \
-         another $"
-    )]
-    Interpolation { path: String, text: String },
+    /// It quotes no text, because a password with a `$` is the usual cause.
+    #[error("invalid interpolation format for {path}; you may need to escape any $ with another $")]
+    Interpolation { path: String },
     #[error("required variable {name} is missing a value: {reason}")]
     Required { path: String, name: String, reason: String },
     #[error("{path} Additional property {key} is not allowed")]

@@ -24,6 +24,7 @@
 //! - `extensions/bound_ports.rs` keeps a port with an address out of the endpoint spec, so a reader
 //!   that ignores the address opens nothing.
 //! - `objects/causes/` has the types that a decision reads in place of the text of an error.
+//! - `private_values.rs` decides which values may be a password, and hides them in outputs.
 //! - `framing.rs` reads and writes frames with a length.
 //! - `ReadLimit` bounds what the parser of a library buffers. The programs also share `ApiVersion`,
 //!   `Backoff` and `error_chain`.
@@ -51,6 +52,7 @@ pub mod capabilities;
 pub mod deploy;
 pub mod limits;
 mod objects;
+pub mod private_values;
 pub mod read_limit;
 pub mod registries;
 pub mod registry_attempts;

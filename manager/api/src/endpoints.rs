@@ -351,6 +351,7 @@ declare_endpoints! {
     /// Show what a deployment would change. Serves `swarm stack plan`. It stores nothing. It needs
     /// the right to deploy, because it tells whether the data of a secret differs. The client pins
     /// each image first, with `GET /distribution/{name}/json`.
+    /// - `show-values` (boolean): Includes the values that may be a password.
     /// - 200: The plan, also if the manager would refuse the deployment.
     endpoint("POST", "/swarm/stacks/{id}/plan", "stack.plan", Deploy, FanOutRead(|c, r, v| plan::plan(c, r, v).boxed())).preview()
         => plan_stack(DeployRequest) -> 200 StackPlan;
@@ -369,6 +370,7 @@ declare_endpoints! {
     /// Compare two revisions of a stack.
     /// - `from` (integer): The default is the revision before `to`.
     /// - `to` (integer): The default is the newest revision.
+    /// - `show-values` (boolean): Includes the values that may be a password, with the right `env`.
     endpoint("GET", "/swarm/stacks/{id}/diff", "stack.diff", Right::Read, Read(stack_history::diff))
         => diff_stack_revisions() -> 200 Vec<ObjectChange>;
     /// Read the newest stack file that a deployment has sent.
@@ -379,6 +381,7 @@ declare_endpoints! {
     /// - `to` (integer): The default is the last good revision before the current state that no
     ///   rollback has left. After a rollback it is the same revision again.
     /// - `dry-run` (boolean): Returns the plan and stores nothing.
+    /// - `show-values` (boolean): That plan includes the values that may be a password.
     /// - `base`: The `Base` of that plan.
     endpoint("POST", "/swarm/stacks/{id}/rollback", "stack.rollback", Deploy, Write(|c, r| deploy::roll_back(c, r).boxed()))
         => roll_back_stack() -> 200 Either<DeployStarted, StackPlan>;
@@ -423,6 +426,7 @@ declare_endpoints! {
     /// `POST /services/{id}/update`, fails as that would, and stores nothing.
     /// - `version` (integer, required)
     /// - `rollback`: `previous` plans a rollback.
+    /// - `show-values` (boolean): Includes the values that may be a password, with the right `env`.
     endpoint("POST", "/swarm/services/{id}/plan", "service.plan", Scale, Read(services::plan::plan)).preview()
         => plan_service(ServiceSpec) -> 200 StackPlan;
     /// Describe the schedule of a job and its last runs. Serves `swarm service runs`. A service
@@ -448,6 +452,7 @@ declare_endpoints! {
     /// Compare two revisions of a service.
     /// - `from` (integer): The default is the revision before `to`.
     /// - `to` (integer): The default is the newest revision.
+    /// - `show-values` (boolean): Includes the values that may be a password, with the right `env`.
     /// - 200: The service if it differs. The count is no part of a revision.
     endpoint("GET", "/swarm/services/{id}/diff", "service.diff", Right::Read, Read(revisions::diff))
         => diff_service_revisions() -> 200 Vec<ObjectChange>;

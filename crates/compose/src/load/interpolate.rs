@@ -48,7 +48,7 @@ impl<'a> Expansion<'a> {
     }
 
     fn invalid(&self) -> ComposeError {
-        ComposeError::Interpolation { path: self.path.to_owned(), text: self.original.to_owned() }
+        ComposeError::Interpolation { path: self.path.to_owned() }
     }
 
     fn expand(&mut self, text: &'a str) -> Result<String> {
@@ -191,10 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn errors_match_docker() {
+    fn an_invalid_text_is_refused_without_a_quote() {
         assert_eq!(
             expand("${A").expect_err("the brace is unclosed"),
-            "invalid interpolation format for services.x.image: \"${A\"; you may need to escape any $ with another $"
+            "invalid interpolation format for services.x.image; you may need to escape any $ with another $"
         );
         for text in ["$", "$1", "${}", "${A:}", "${A!x}", "a$ b"] {
             assert!(expand(text).is_err(), "{text}");

@@ -19,6 +19,7 @@ mod routes;
 mod rules;
 mod schedules;
 mod service_history;
+mod shown_values;
 mod sidecars;
 mod taken_ports;
 mod updates;
