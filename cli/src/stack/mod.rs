@@ -14,6 +14,7 @@ mod pretty;
 mod progress;
 mod project_files;
 mod quota;
+mod remarks;
 mod request;
 mod rm;
 mod saved_plan;
@@ -190,6 +191,7 @@ pub(crate) async fn run(command: StackCommand, invocation: &Invocation, cli: &Cl
         StackCommand::Check(args) => {
             let stack = one_stack(&args.stacks, invocation)?;
             let (loaded, _) = args.files.load_stack(stack, check::grantable_options, cli).await?;
+            loaded.warnings.iter().for_each(|warning| warn(warning));
             check::check(&loaded, stack, cli).await
         }
         StackCommand::Grant(args) => {

@@ -1,13 +1,13 @@
 //! `stack plan`: prints what a deployment would change.
 
 use super::endpoint;
+use super::remarks::HeldWarnings;
 use super::request::RequestFlags;
 use super::saved_plan::SavedPlan;
 use crate::cli::Cli;
 use crate::error::{CliError, CliResult};
-use crate::output::{print_line, print_to_stderr, warn};
+use crate::output::print_line;
 use crate::revisions::{ValueFlags, print_changes};
-use anstyle::Style;
 use std::path::PathBuf;
 use swarm_client::paths;
 use swarm_types::deploy::{ObjectAction, StackPlan};
@@ -46,7 +46,8 @@ fn parse_format(text: &str) -> Result<PlanFormat, &'static str> {
 }
 
 pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
-    let prepared = args.request.prepare(name, false, cli).await?;
+    let mut held = HeldWarnings::default();
+    let prepared = args.request.prepare(name, false, &mut held, cli).await?;
     let plan_path = format!("{}?{}", paths::plan_stack(name), args.values.to_query());
     let plan: StackPlan = endpoint::post(&plan_path, &prepared.request, cli).await?;
 
@@ -56,7 +57,7 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
             print_line(&serde_json::to_string(&plan).map_err(|error| error.to_string())?)?
         }
     }
-    print_remarks(&plan.notes, &plan.warnings);
+    held.print_with(&plan.notes, &plan.warnings);
     CliError::join(plan.errors.iter().map(CliError::new).collect())?;
 
     if let Some(path) = &args.out {
@@ -66,16 +67,6 @@ pub(super) async fn plan(args: &PlanArgs, name: &str, cli: &Cli) -> CliResult {
     }
 
     if plan.changes.is_empty() { Ok(()) } else { Err(CliError::silent(HAS_CHANGES)) }
-}
-
-/// The warnings come last, so that no note scrolls them away.
-pub(super) fn print_remarks(notes: &[String], warnings: &[String]) {
-    for note in notes {
-        print_to_stderr(Style::new(), &format!("Note: {note}"));
-    }
-    for warning in warnings {
-        warn(warning);
-    }
 }
 
 fn print_text(plan: &StackPlan, name: &str) -> CliResult {

@@ -189,6 +189,37 @@ fn a_saved_plan_has_pinned_images_and_no_secret() {
 }
 
 #[test]
+fn a_plan_shows_values_on_request_and_can_then_be_deployed() {
+    let daemon = FakeDaemon::new(|request: &Request| {
+        let value = if request.query == "show-values=true" { "hush" } else { "<redacted>" };
+        let field = json!({"Path": "TaskTemplate.ContainerSpec.Env", "New": format!("PW={value}")});
+        let changes = json!([{"Name": "s_web", "Fields": [field]}]);
+        let response = match request.route.as_str() {
+            "POST /swarm/stacks/s/plan" => json!({"Base": "7", "Changes": changes}),
+            "POST /swarm/stacks/s/deploy" => json!({"Number": 4}),
+            "GET /swarm/stacks/s/diff" | "GET /swarm/services/s/diff" => changes,
+            "GET /services" => json!([]),
+            _ => return None,
+        };
+        Some((200, response.to_string()))
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let path = file(&dir, "services: {web: {image: web}}");
+    let plan = format!("stack plan --resolve-image never --out {path}.plan -c {path}");
+
+    for command in ["stack diff", "service diff", plan.as_str()] {
+        let hidden = daemon.run(&format!("{command} s"));
+        assert!(hidden.out.contains("+ Env: PW=<redacted>"), "{hidden:?}");
+
+        let shown = daemon.run(&format!("{command} --show-values s"));
+        assert!(shown.out.contains("+ Env: PW=hush"), "{shown:?}");
+    }
+
+    let deployed = daemon.run(&format!("stack deploy -d --plan {path}.plan s"));
+    assert_eq!(deployed.code, 0, "{deployed:?}");
+}
+
+#[test]
 fn a_plan_with_an_error_or_an_inline_secret_is_not_saved() {
     let daemon = daemon();
     let dir = tempfile::tempdir().expect("the temp directory is writable");
@@ -457,5 +488,29 @@ fn the_manager_chooses_how_a_service_rolls_back() {
         assert_eq!((run.out.as_str(), run.code), ("web\n", 0), "{method}");
         assert!(run.err.contains("to revision 2"), "{run:?}");
         assert_eq!(Vec::from_iter(daemon.writes().into_iter().map(|write| write.query)), queries);
+    }
+}
+
+#[test]
+fn the_warnings_of_the_file_follow_the_notes() {
+    let daemon = FakeDaemon::new(|request: &Request| {
+        let remarks = json!({"Notes": ["a note"], "Warnings": ["a warning"]});
+        match request.route.as_str() {
+            "POST /swarm/stacks/s/plan" | "POST /swarm/stacks/s/deploy" => {
+                Some((200, remarks.to_string()))
+            }
+            "GET /services" => Some((200, "[]".to_owned())),
+            _ => None,
+        }
+    });
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let path = file(&dir, "services: {web: {image: web:1, container_name: web}}");
+
+    for command in ["plan", "deploy -d"] {
+        let error = daemon.run(&format!("stack {command} -c {path} s")).err;
+
+        let positions =
+            ["Note: a note", "container_name", "a warning"].map(|text| error.find(text));
+        assert!(positions[0].is_some() && positions.is_sorted(), "{error}");
     }
 }

@@ -697,3 +697,18 @@ fn pre_stop_becomes_a_label_without_the_compose_flag() {
     assert_eq!(converted.spec.services[0].spec.labels["swarm.pre-stop"], label);
     assert!(error("services: {db: {image: x, pre_stop: [{user: a}]}}").contains("a command"));
 }
+
+#[test]
+fn an_update_policy_names_a_failure_action_only_if_the_file_does() {
+    for (policy, expected) in [
+        ("{parallelism: 2, order: start-first}", None),
+        ("{failure_action: pause}", Some(swarm_types::FailureAction::Pause)),
+    ] {
+        let text = format!("services: {{web: {{image: x, deploy: {{update_config: {policy}}}}}}}");
+
+        let Stack { spec, .. } = stack(&text).expect("the file is valid");
+
+        let config = spec.services[0].spec.update_config.as_ref().expect("the file has a policy");
+        assert_eq!(config.failure_action, expected, "{policy}");
+    }
+}

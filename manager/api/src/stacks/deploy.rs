@@ -6,6 +6,7 @@ use super::plan::{
 };
 use crate::{
     Context,
+    shown_values::hide_unless_requested,
     volumes::{first_reports::await_first_reports, project_survey::check_new_writers},
 };
 use http::StatusCode;
@@ -34,6 +35,7 @@ use swarm_types::{
         DeployRequest, DeployStarted, ObjectAction, ObjectChange, ObjectKind, StackPlan,
         StackSource,
     },
+    private_values::hide_values,
 };
 
 /// A deployment whose dry run has passed.
@@ -90,6 +92,7 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
             services,
             rollback: body.rollback,
             timeout_seconds: body.timeout_seconds,
+            offered_images: run.offered_images,
             ..authored_by(view, request)
         };
         AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)
@@ -111,7 +114,9 @@ pub(crate) async fn roll_back(context: &Context, request: &ApiRequest) -> ApiRes
         check_new_writers(context, &view, &Vec::from_iter(specs)).await?;
     }
     if is_dry_run {
-        return json(StatusCode::OK, &admitted?.plan);
+        let mut plan = admitted?.plan;
+        hide_unless_requested(request, &mut plan.changes)?;
+        return json(StatusCode::OK, &plan);
     }
 
     let name = &request.target;
@@ -258,6 +263,7 @@ impl AdmittedDeployment {
             .named(name)
             .and_then(|stack| stack.revisions.last())
             .map_or(0, |entry| entry.api.number);
+        hide_values(&mut self.plan.changes);
         let started = DeployStarted {
             number,
             restores,

@@ -125,6 +125,7 @@ pub(crate) struct DryRun<'a> {
     pub(crate) versions: PayloadVersions,
     /// The state in which every service has its new spec, and none is pruned yet.
     pub(crate) outcome: State,
+    pub(crate) offered_images: BTreeMap<String, String>,
     /// The status of the first error.
     refusal: Option<StatusCode>,
 }
@@ -142,6 +143,7 @@ pub(crate) fn dry_run<'a>(
         prepared,
         versions: PayloadVersions::new(),
         outcome: view.state.clone(),
+        offered_images: BTreeMap::new(),
         refusal: None,
     };
 
@@ -153,6 +155,7 @@ pub(crate) fn dry_run<'a>(
         run.plan.warnings.extend(part.warnings.to_lines());
     }
     project.errors.extend(images.errors);
+    run.offered_images = images.offered_images;
 
     let result = if project.errors.is_empty() {
         run.prepared.add(Vec::new(), project.changes)

@@ -7,7 +7,7 @@ use super::{
 };
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_health::{Failure, Observation, is_under_way};
-use swarm_planner::orchestrator::plan_job_cancellation;
+use swarm_planner::{failure_policy::is_update_revocable, orchestrator::plan_job_cancellation};
 use swarm_specs::predicates::last_end;
 use swarm_state::{Change, DeploymentStep, Object, Rollout, Service, StackDeployment, State};
 use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase, readiness::read_ready_timeout};
@@ -108,7 +108,8 @@ impl Judge<'_> {
         // stack or the service back.
         let policy = service.current.spec.update_config.as_ref();
         let may_roll_back = self.deployment.fallback.is_some()
-            || policy.and_then(|policy| policy.failure_action) == Some(FailureAction::Rollback);
+            || policy.and_then(|policy| policy.failure_action) == Some(FailureAction::Rollback)
+            || is_update_revocable(self.state, service);
         let awaits_updater = may_roll_back && step.owns_update && service.is_updating();
 
         // A later step may be what elects the primary, such as a job that initiates a replica set.

@@ -97,6 +97,10 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "continues" => {
                     spec["UpdateConfig"] = json!({"Parallelism": 1, "FailureAction": "continue"})
                 }
+                "checked" => {
+                    spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"] =
+                        json!({"Test": ["CMD", "true"]})
+                }
                 "probed" => spec["Labels"]["swarm.primary"] = json!("http:8008/primary"),
                 "timeout" => spec["Labels"][readiness::READY_TIMEOUT_LABEL] = json!(service),
                 "canary" => spec["Labels"]["swarm.canary"] = json!("1"),
