@@ -634,6 +634,7 @@ impl Reconciler {
                         // Only a list shows whether this is a second container of the task.
                         self.list_now.notify_one();
                         self.update_start_permissions();
+                        self.publish_claims();
                         entry.wake(None);
                     }
                     // Another client may have started it while the actor waits.
@@ -652,6 +653,7 @@ impl Reconciler {
 
                 self.reconcile_containers(&list);
                 self.update_start_permissions();
+                self.publish_claims();
                 self.remove_stale_files(&list);
             }
         }

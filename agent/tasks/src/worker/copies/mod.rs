@@ -11,7 +11,7 @@
 //!   write causes no false loss.
 //! - A new copy stays `Unchecked` until its task has written, or has had the time to do so.
 //! - A copy is reported as blank only while the executor watches for its first file.
-//! - `Empty` comes only from a read that began after the last task of the copy had ended.
+//! - `Empty` comes only from a read that began after the last container of the copy had ended.
 
 mod blank;
 mod judge;
@@ -40,7 +40,7 @@ pub(super) type PendingReports = BTreeMap<String, CopyReport>;
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct NodeClaims {
     pub(super) copies: Arc<[ClaimedCopy]>,
-    /// The data of the tasks that have not ended.
+    /// The data of the tasks that have not ended, or whose container still runs.
     pub(super) mounted: BTreeSet<String>,
     /// The volumes of all tasks in the assignment.
     pub(super) assigned_volumes: Vec<String>,

@@ -160,8 +160,8 @@ impl Reconciler {
         PrimaryState::new(&primary.record, goal, primary.template.as_ref(), needs_health)
     }
 
-    /// Must precede the actors of a new assignment, and follow the end of a task. Publishes nothing
-    /// before the first assignment.
+    /// Must precede the actors of a new assignment, and follow the end of a task and that of its
+    /// container. Publishes nothing before the first assignment.
     pub(super) fn publish_claims(&self) {
         if self.view.generation == Generation::default() {
             return;
@@ -171,26 +171,43 @@ impl Reconciler {
             NodeClaims { copies: Arc::clone(&self.view.claims), ..NodeClaims::default() };
         if !claims.copies.is_empty() {
             for (id, task) in &*self.view.tasks {
-                let state = match self.tasks.get(id) {
-                    Some(entry) => entry.record.status.state,
-                    None => task.recorded_state,
+                let may_run = match self.tasks.get(id) {
+                    Some(entry) => self.may_run(id, entry),
+                    None => !task.recorded_state.is_terminal(),
                 };
-                if !state.is_terminal()
-                    && let Some(spec) = self.view.specs.get(&task.spec)
-                {
+                if may_run && let Some(spec) = self.view.specs.get(&task.spec) {
                     claims.mounted.extend(mounted_data(task, spec));
                 }
             }
 
             // A task that has left the assignment may still write.
-            let unended =
-                self.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            claims.mounted.extend(unended.flat_map(|entry| &entry.record.written_data).cloned());
+            for (id, entry) in &self.tasks {
+                if self.may_run(id, entry) {
+                    claims.mounted.extend(entry.record.written_data.iter().cloned());
+                }
+            }
         }
 
         claims.assigned_volumes =
             list_mounted_volumes(&self.view, self.context.node_id, &self.context.node.borrow());
         self.context.copies.publish(claims);
+    }
+
+    /// The agent ends a task after its container. The managers reject one without waiting for that,
+    /// and its program may write until it has stopped.
+    fn may_run(&self, id: &TaskId, entry: &TaskEntry) -> bool {
+        let record = &entry.record;
+        if !record.status.state.is_terminal() {
+            return true;
+        }
+        if record.is_reportable() {
+            return false;
+        }
+
+        match &self.listed_as_running {
+            Some(running) => running.contains(id),
+            None => record.container.is_some(),
+        }
     }
 
     /// Records that the container of a task no longer runs.
@@ -199,6 +216,7 @@ impl Reconciler {
             self.listed_as_running.as_mut().is_some_and(|running| running.remove(&task));
         if was_running {
             self.update_start_permissions();
+            self.publish_claims();
         }
     }
 }

@@ -207,6 +207,42 @@ async fn a_blank_copy_is_empty_only_after_the_end_of_its_container() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_copy_of_a_task_that_the_managers_reject_is_empty_only_after_its_stop() {
+    for (last_writes, expected) in
+        [(0, (CopyCondition::Empty, true)), (1, (CopyCondition::Present, false))]
+    {
+        let mut fixture = mount_empty_volume(Some(true)).await;
+        fixture.reaches(task(1).id, TaskState::Running).await;
+        fixture.settle().await;
+        fixture.engine.state().stop_hangs = true;
+        let rejected = AssignedTask {
+            recorded_state: TaskState::Rejected,
+            ..desired(TaskState::Shutdown, &task(1))
+        };
+        send_claims(&mut fixture, &[claim(CopyCondition::Present, Some(true))], &[rejected]).await;
+        assert_eq!(report_after(&fixture, 5000).await, None);
+
+        fixture.engine.set_volume_writes(NAME, last_writes);
+        fixture.engine.state().stop_hangs = false;
+
+        assert_eq!(report_after(&fixture, 1000).await, Some(expected));
+    }
+}
+
+/// The managers tell by the container that the task may have written.
+#[tokio::test(start_paused = true)]
+async fn a_task_that_stops_before_it_serves_reports_its_container() {
+    let mut fixture = Fixture::new().await;
+    fixture.engine.state().initial_health = Health::Starting;
+    fixture.assign(&[task(1)]).await;
+    fixture.reaches(task(1).id, TaskState::Starting).await;
+
+    fixture.assign(&[desired(TaskState::Shutdown, &task(1))]).await;
+
+    assert!(fixture.reaches(task(1).id, TaskState::Shutdown).await.container_status.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hanging_plugin_does_not_delay_the_report_of_a_first_file() {
     let mut fixture = mount_empty_volume(Some(true)).await;
     fixture.engine.hang_volume("archive");
