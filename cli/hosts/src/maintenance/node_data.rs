@@ -46,6 +46,8 @@ impl NodeData {
         let has_staying_data = blocking.iter().any(|used| staying.contains(used.volume.as_str()));
         let advice = if self.is_down {
             format!("The node is down, so --move-volumes can copy nothing. Use {LEAVE}.")
+        } else if blocking.iter().all(|used| used.is_unchecked) {
+            format!("Run the command again when the tasks have started, or use {LEAVE}.")
         } else if has_staying_data {
             format!(
                 "--move-volumes copies no bind and no volume of a plugin, and a task needs all of \
@@ -141,6 +143,7 @@ mod tests {
         assert!(
             refusal.starts_with("db.1 may have files in volume rows on node h2, which has not")
         );
+        assert!(refusal.contains("Run the command again when the tasks have started"));
         assert!(data.awaits_report());
         assert!(!NodeData { is_down: true, ..data }.awaits_report());
     }

@@ -261,6 +261,7 @@ impl VolumeUse {
     #[must_use]
     pub fn describe_drain(&self, tasks: Vec<String>, moves: Option<bool>) -> DrainWarning {
         let effect = match moves {
+            Some(true) if self.sticky && self.is_unchecked => "stops, and waits if it has written",
             Some(true) => "starts on another node without that data",
             Some(false) => "stops, and cannot run on another node",
             None if self.sticky => "cannot run on another node",

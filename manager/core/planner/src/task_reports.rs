@@ -2,6 +2,7 @@
 
 use crate::orchestrator::replacement::stop::write_rejection;
 use std::{collections::BTreeMap, sync::Arc};
+use swarm_data::volumes::has_unrecorded_start;
 use swarm_specs::defaults::{FAILURE_HISTORY_MAX, FAILURE_WINDOW};
 use swarm_state::{Change, Key, NodeFailure, Object, State, Task};
 use swarm_types::{
@@ -49,9 +50,7 @@ pub fn record_statuses(
         match record(state, node, id, status, now) {
             Ok(None) => {}
             // The next pass would delete the task, so its last status needs no write of its own.
-            Ok(Some(task))
-                if task.desired_state >= TaskState::Remove && task.status.state.is_terminal() =>
-            {
+            Ok(Some(task)) if can_be_deleted(state, &task) => {
                 recorded
                     .changes
                     .push(Change::Delete { replaces: task.version, key: Key::Task(id) });
@@ -62,6 +61,13 @@ pub fn record_statuses(
     }
 
     recorded
+}
+
+/// The last status of a removed task may be the only sign that it has written a new volume.
+fn can_be_deleted(state: &State, task: &Task) -> bool {
+    task.desired_state >= TaskState::Remove
+        && task.status.state.is_terminal()
+        && !has_unrecorded_start(state, task)
 }
 
 fn record(

@@ -474,9 +474,15 @@ impl SlotRequest<'_, '_> {
                 .iter()
                 .filter_map(|name| self.records.get(name))
                 .flat_map(|volume| volume.homes());
-            let preferred = homes
+            let of_related = homes
                 .map(|(node, _)| node)
                 .find(|node| self.task.slot == 1 && !excluded.contains(node));
+
+            // The previous task may be writing its first file into a bind, which is no home yet.
+            let preferred = match self.records.find_unsettled_copy(self.task) {
+                Some((node, _)) if !excluded.contains(&node) => Some(node),
+                _ => of_related,
+            };
             return Binding::New { excluded, preferred };
         }
 

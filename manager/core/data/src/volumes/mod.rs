@@ -4,6 +4,7 @@
 //! task of that slot waits for n1, because it would start with an empty volume on any other node.
 //!
 //! `mount_plan` says which copies a slot waits for, and `contents` whether a copy has files.
+//! `first_start` says when a task may have written a new copy.
 //! `sole_writer` refuses a spec that adds a writer to the data of one replica, and
 //! `awaited_report` says when a node is about to lift that refusal.
 //!
@@ -24,6 +25,7 @@
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
 //!   batch says so.
+//! - A task that may have run leaves its slot a home, until its node has looked after the stop.
 //! - The anonymous volume of a slot is a mount in its record, and not in a spec, so learning of it
 //!   replaces no container. Readers of a slot's mounts ask `task_mounts`.
 //! - A replaced copy knows whether it is older or newer than its successor. A newer one is a
@@ -40,6 +42,7 @@ pub mod commands;
 pub(crate) mod conditions;
 mod contents;
 pub mod departures;
+mod first_start;
 pub mod image_volumes;
 mod lasting_data;
 pub mod members;
@@ -70,6 +73,7 @@ pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
     unsettled_copies, withdraw_blank_reports,
 };
+pub use first_start::has_unrecorded_start;
 pub use image_volumes::{first_start_timeout, image_volume_rules, keeps_image_volumes};
 pub use lasting_data::has_lasting_data;
 pub use members::has_backup_name;

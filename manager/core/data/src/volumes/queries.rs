@@ -48,8 +48,9 @@ pub fn volume_uses<'a>(
             let Some(volume) = state.volumes().named(&plan.name) else { continue };
             let may_wait = is_sticky || plan.placement == DataPlacement::WithFiles;
 
-            let copies =
-                volume.homes().filter(|(node, _)| on_node.is_none_or(|only| only == *node));
+            let copies = volume
+                .current_copies()
+                .filter(|(node, _)| on_node.is_none_or(|only| only == *node));
             // A job that has not run yet takes the only copy.
             let has_no_choice = may_wait && volume.homes().nth(1).is_none();
             let own = copies.filter(|(_, copy)| match slot {
@@ -63,18 +64,22 @@ pub fn volume_uses<'a>(
                 // The judgement reads all tasks of the node.
                 let matters = may_wait || on_node.is_some();
                 let has_files = matters && of_slot.judge_contents(state) == CopyContents::Files;
-                // A drain leaves nothing behind in an empty copy.
-                if on_node.is_some() && !is_sticky && !has_files {
+                let awaits_start = on_node.is_some() && may_wait && of_slot.awaits_start(state);
+
+                // A drain leaves nothing behind in an empty copy, unless it interrupts a start.
+                let is_home = volume.homes().any(|(home, _)| home == node);
+                let is_left_empty = on_node.is_some() && !is_sticky && !has_files;
+                if !awaits_start && (!is_home || is_left_empty) {
                     continue;
                 }
 
-                let is_unchecked = copy.condition == CopyCondition::Unchecked;
+                let is_unchecked = awaits_start || copy.condition == CopyCondition::Unchecked;
                 uses.push(VolumeUse {
                     volume: volume.name.clone(),
                     service: service.clone(),
                     slot: slot.unwrap_or(0),
                     node: copy.hostname.clone(),
-                    sticky: is_sticky || may_wait && has_files,
+                    sticky: is_sticky || awaits_start || may_wait && has_files,
                     is_unchecked: on_node.is_some() && !is_sticky && is_unchecked,
                 });
             }

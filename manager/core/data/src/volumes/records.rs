@@ -1,8 +1,8 @@
 //! Records on which node each slot has its volumes.
 //!
 //! For example, the pass that assigns `db.1` to n1 records a planned copy of `data` there. The copy
-//! is in use once the task runs. If the slot later starts on n2, the copy on n1 says that `db.1`
-//! has left it.
+//! is in use once the task may have run. If the slot later starts on n2, the copy on n1 says that
+//! `db.1` has left it.
 
 use super::{
     mount_plan::DataPlacement,
@@ -295,7 +295,8 @@ impl<'a> VolumeRecords<'a> {
                     is_changed |= self.record(&name, task, node, now);
                 }
                 is_changed |= self.record_label(&name, task);
-                is_changed |= self.record_first_start(&name, task, node, tasks);
+                is_changed |= self.record_start(&name, task, node);
+                is_changed |= self.release_rejected_slot(&name, task, node, tasks);
                 is_changed |= self.drop_removed_slots(&name, task, node);
             }
         }
@@ -339,7 +340,7 @@ impl<'a> VolumeRecords<'a> {
 
     /// A node that has rejected all tasks of a slot has none of its data, so the next task may try
     /// another one.
-    fn record_first_start(
+    fn release_rejected_slot(
         &mut self,
         name: &str,
         task: &Task,
@@ -353,11 +354,6 @@ impl<'a> VolumeRecords<'a> {
         else {
             return false;
         };
-
-        if has_used(task, copy) {
-            self.edit(name).copies.entry(node).and_modify(|copy| copy.state = CopyState::InUse);
-            return true;
-        }
 
         let Some(spec) = self.state.spec(task.spec) else { return false };
         let is_rejected = |task: &Arc<Task>| {
@@ -613,19 +609,6 @@ pub(super) fn is_of_stack<'s>(
     services.any(|name| {
         *name == owner.name || prefix_length(stack, name) > prefix_length(&volume.stack, name)
     })
-}
-
-/// A task that ended before the record may have used a volume that the operator has deleted since.
-fn has_used(task: &Task, copy: &VolumeCopy) -> bool {
-    if task.status.state == TaskState::Running {
-        return true;
-    }
-
-    let container = task.status.container_status.as_ref();
-    let has_started = task.status.state == TaskState::Complete
-        || container.is_some_and(|container| container.exit_code != 0 || container.pid != 0);
-    let started_at = task.running_since.or(has_started.then_some(task.updated_at));
-    started_at.is_some_and(|at| at >= copy.recorded_at)
 }
 
 /// Also drops a copy on which no task has started.

@@ -223,6 +223,12 @@ fn remove_deleted_service(
         }
 
         dirty.slots.remove(&key);
+        let tasks = pass.tasks(key);
+        if pass.planning.volumes.record_starts(&tasks) {
+            // The batch may fail.
+            pass.planning.dirty_set.mark_slot(id, key);
+        }
+
         pass.remove_all(key);
         orphans::end_lost_tasks(&mut pass, key);
         pass.remove_all(key);

@@ -10,7 +10,7 @@ use crate::volumes::{
     mount_plan::{DataPlacement, MountPlan},
     mounts::{lasting_slot, owner_of},
     obstacle::VolumeObstacle,
-    records::VolumeRecords,
+    records::{VolumeRecords, is_inherited, is_of_stack},
 };
 use swarm_state::{CopyState, Service, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, claims::is_bind_path};
@@ -93,17 +93,14 @@ impl VolumeRecords<'_> {
     /// Until its node has reported that, `task` may start on no other node.
     pub fn find_unsettled_copy(&self, task: &Task) -> Option<(NodeId, String)> {
         let owner = owner_of(self.state, task.service_id?)?;
-        let slot = lasting_slot(task)?;
+        let plans = self.plan_mounts(owner, task.spec, task.slot);
 
-        let is_awaited = |plan: &MountPlan<'_>| {
-            plan.placement == DataPlacement::WithFiles && plan.claim.writes()
-        };
-        for plan in self.plan_mounts(owner, task.spec, slot).into_iter().filter(is_awaited) {
+        for plan in plans.into_iter().filter(|plan| plan.claim.writes()) {
             let Some(volume) = self.get(&plan.name) else { continue };
 
-            for (node, copy) in volume.homes() {
-                let is_own = copy.has_slot(&owner.current.spec.name, slot);
-                if is_own
+            for (node, copy) in volume.current_copies() {
+                if depends_on_report(&plan, copy)
+                    && self.is_copy_of_slot(owner, task, volume, copy)
                     && judge_contents(self, owner, task, volume, node) == CopyContents::Unsettled
                 {
                     return Some((node, plan.name));
@@ -112,6 +109,35 @@ impl VolumeRecords<'_> {
         }
 
         None
+    }
+
+    fn is_copy_of_slot(
+        &self,
+        owner: &Service,
+        task: &Task,
+        volume: &Volume,
+        copy: &VolumeCopy,
+    ) -> bool {
+        let spec = &owner.current.spec;
+
+        match lasting_slot(task) {
+            Some(slot) if copy.has_slot(&spec.name, slot) => true,
+            // The service was renamed.
+            Some(slot) => {
+                is_inherited(self.state, copy, slot) && is_of_stack(volume, copy.slots.keys(), spec)
+            }
+            None => task.job_iteration.is_some() && copy.slots.contains_key(&spec.name),
+        }
+    }
+}
+
+/// Whether the next report of the node decides if the slot may leave the copy.
+fn depends_on_report(plan: &MountPlan<'_>, copy: &VolumeCopy) -> bool {
+    match plan.placement {
+        DataPlacement::AnyCopy => false,
+        DataPlacement::WithFiles => true,
+        // Any other copy is a home, for which a sticky slot waits anyway.
+        DataPlacement::Sticky => copy.state == CopyState::Planned && is_bind_path(&plan.name),
     }
 }
 

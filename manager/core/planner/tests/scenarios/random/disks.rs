@@ -13,7 +13,7 @@ use swarm_data::volumes::{
 };
 use swarm_state::{Change, State, Task};
 use swarm_types::{
-    Actor, NodeId, NodeState, TaskState,
+    Actor, ContainerStatus, NodeId, NodeState, TaskState, TaskStatus,
     claims::{CopyCondition, CopyReport, CopyRole},
 };
 
@@ -83,6 +83,45 @@ impl Disks {
         }
 
         self.report(world);
+    }
+
+    /// Lets the tasks that are about to start write a first file, if `cause` stops them. Their nodes
+    /// report only the end of the containers.
+    pub(super) fn interrupt_starts(&mut self, world: &mut World, cause: impl FnOnce(&mut World)) {
+        let mut starting = list_mounts(&world.state, TaskState::Assigned);
+        starting.retain(|mount| {
+            mount.task.status.state < TaskState::Running
+                && mount.task.desired_state > TaskState::Ready
+                && mount.task.desired_state.is_desired()
+        });
+
+        cause(world);
+        for _ in 0..3 {
+            world.step();
+        }
+
+        for OpenMount { task, node, name, .. } in starting {
+            let is_stopping = world.state.task(task.id).is_some_and(|stored| {
+                !stored.desired_state.is_desired() && !stored.status.state.is_terminal()
+            });
+            if !is_stopping {
+                continue;
+            }
+
+            self.created.entry(name.clone()).or_default().insert(node);
+            if name != UNUSED {
+                self.filled.entry(name).or_default().insert(node);
+            }
+
+            let status = TaskStatus {
+                state: TaskState::Shutdown,
+                container_status: Some(ContainerStatus::default()),
+                ..TaskStatus::default()
+            };
+            world.record_reports(node, &[(task.id, status)]);
+        }
+
+        self.settle(world);
     }
 
     /// Also fails for the empty twin of a further replica or of a second service.

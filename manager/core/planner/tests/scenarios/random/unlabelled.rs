@@ -161,6 +161,31 @@ proptest! {
         run.heal();
         run.assert_all_run();
     }
+
+    #[test]
+    fn no_task_starts_empty_after_an_interrupted_first_start(
+        workloads in subsequence(Workload::ALL.to_vec(), 1..=5),
+        ticks in 1..=2_u8,
+        drained in subsequence(FAILING_NODES.to_vec(), 1..=3),
+        events in prop::collection::vec(event(), 0..10),
+    ) {
+        let mut run = UnlabelledRun::start(workloads);
+        for _ in 0..ticks {
+            run.apply(Event::Tick);
+        }
+
+        run.disks.interrupt_starts(&mut run.world, |world| {
+            for node in drained {
+                world.drain(node);
+            }
+        });
+        for event in events {
+            run.apply(event);
+        }
+
+        run.heal();
+        run.assert_all_run();
+    }
 }
 
 struct UnlabelledRun {

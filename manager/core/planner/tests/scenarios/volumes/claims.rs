@@ -536,19 +536,15 @@ fn a_rename_ignores_the_copies_of_removed_replicas() {
 }
 
 #[test]
-fn an_update_names_a_dropped_mount_and_a_first_start_that_it_interrupts() {
-    let mut world = World::with_nodes(2).service_with("db", 1, bind("/srv"));
-    world.step();
-    world.update("db", constrain(&["node.hostname==n2"]));
-    world.settle();
-    assert_eq!(problems(&world).len(), 1);
+fn an_update_names_a_dropped_mount() {
+    let mut world = World::with_nodes(2).service_with("db", 1, bind("/srv")).settled();
     world.update("db", |spec| {
         spec.task_template.container_spec.get_or_insert_default().mounts.clear()
     });
     let forecast = preview_placement(&world.state, &[world.get("db").id]);
     assert_eq!(
         forecast.data_warnings[0].1,
-        "the new tasks no longer mount /srv, whose data stays on node n2"
+        "the new tasks no longer mount /srv, whose data stays on node n1"
     );
 }
 
