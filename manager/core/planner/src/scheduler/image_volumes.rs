@@ -20,7 +20,7 @@ use std::{
 use swarm_data::volumes::image_volumes::{arrival_time, keeps_image_volumes};
 use swarm_specs::predicates::{is_live, is_on_node, is_replica, starts_first};
 use swarm_state::{Service, Task};
-use swarm_types::{ServiceId, TaskState, anonymous_volumes::ImageVolumeHome};
+use swarm_types::{NodeId, ServiceId, TaskState, anonymous_volumes::ImageVolumeHome};
 
 /// Stores the home of each slot, because a removal or a scale-down deletes all its tasks.
 pub(crate) fn record_homes(
@@ -134,9 +134,7 @@ pub(super) fn place_at_homes(
     reasons: &mut BTreeMap<String, usize>,
 ) -> Group {
     let service = request.service;
-    let state = pass.state;
-    let has_homes = tasks.iter().any(|(_, task)| task.image_volume_home.is_some());
-    if !has_homes || !state.service(service).is_some_and(|own| keeps_image_volumes(state, own)) {
+    if tasks.iter().all(|(_, task)| task.image_volume_home.is_none()) {
         return tasks;
     }
 
@@ -144,16 +142,12 @@ pub(super) fn place_at_homes(
     let accepting = request.accepting_full_disk();
     let mut others = Group::new();
     for (key, task) in tasks {
-        let Some(node) = task.image_volume_home.as_ref().map(|home| home.node) else {
+        let Some(node) = find_usable_home(pass, key, &task, &failing) else {
             others.push((key, task));
             continue;
         };
 
-        // Beside its predecessor, the task gets a new volume on any node.
-        let is_unfit = failing.contains(&node) && !has_last_task_used_volume(pass, key, &task);
-        if is_unfit || starts_beside_predecessor(pass, key, &task) {
-            others.push((key, task));
-        } else if let Ok(generic) = accepting.check(node, pass.loads) {
+        if let Ok(generic) = accepting.check(node, pass.loads) {
             assign(pass, service, key, task.id, (node, generic), ASSIGNED);
         } else if will_fit(pass, request, &task, node) {
             let host = pass.state.hostname(node);
@@ -165,6 +159,25 @@ pub(super) fn place_at_homes(
     }
 
     others
+}
+
+/// Returns the node on which the task would get the kept volume of its slot.
+pub(super) fn find_usable_home(
+    pass: &PlanningPass<'_>,
+    key: SlotKey,
+    task: &Task,
+    failing: &BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let node = task.image_volume_home.as_ref()?.node;
+    let service = pass.state.service(task.service_id?)?;
+
+    // Beside its predecessor, the task gets a new volume on any node.
+    if !keeps_image_volumes(pass.state, service) || starts_beside_predecessor(pass, key, task) {
+        return None;
+    }
+
+    let is_unfit = failing.contains(&node) && !has_last_task_used_volume(pass, key, task);
+    if is_unfit { None } else { Some(node) }
 }
 
 /// A crash on written data says nothing against the node. A task that is rejected, or that fails

@@ -4,6 +4,7 @@ use super::{
     ASSIGNED, Group, NodeSource, assign, failing_nodes,
     filters::{FilterFailures, PlacementRequest},
     full_disk::is_slot_down,
+    image_volumes::find_usable_home,
     keep_pending,
     rank::NodeChoice,
     wait_reason::WaitReason,
@@ -55,7 +56,8 @@ pub(super) fn place_bound_tasks(
     // Saves a check of all nodes for each further task that does not fit.
     let mut last_failure: Option<((Binding, bool), WaitReason)> = None;
     for (key, task) in tasks {
-        match settle_binding(pass, request, &task) {
+        let image_home = find_usable_home(pass, key, &task, &failing);
+        match settle_binding(pass, request, &task, image_home) {
             Binding::Unbound => unbound.push((key, task)),
             binding if task.node_id.is_some_and(|node| binding.allows(node)) => {
                 unbound.push((key, task))
@@ -102,11 +104,12 @@ pub(super) fn place_bound_tasks(
 }
 
 /// Decides whether a task that is not sticky waits for its home. A task that would start at once
-/// also waits for a former writer.
+/// also waits for a former writer. `image_home` keeps the slot's volume of the image.
 fn settle_binding(
     pass: &mut PlanningPass<'_>,
     request: &PlacementRequest<'_>,
     task: &Task,
+    image_home: Option<NodeId>,
 ) -> Binding {
     let binding = match pass.volumes.binding(task, pass.templates) {
         Binding::Home { node, volume }
@@ -117,6 +120,13 @@ fn settle_binding(
         // The task has its node already, or its home cannot run it.
         Binding::Home { .. } => {
             pass.volumes.avoid_newer_copies(Binding::Unbound, task, pass.templates)
+        }
+        // The named volume is empty or pruned, because the rows are in the volume of the image.
+        Binding::New { excluded, .. }
+            if image_home.is_some_and(|node| !excluded.contains(&node))
+                && pass.volumes.find_unsettled_copy(task).is_none() =>
+        {
+            Binding::New { excluded, preferred: image_home }
         }
         binding => binding,
     };
