@@ -21,7 +21,7 @@ use swarm_types::{
     anonymous_volumes::{AnonymousOwner, anonymous_label},
     backups::{
         BackupTarget,
-        policy::{DEFAULT_TIMEZONE, INCLUDE_LABEL, SCHEDULE_LABEL, schedule_label},
+        policy::{DEFAULT_TIMEZONE, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, schedule_label},
     },
     claims::list_labelled_targets,
 };
@@ -385,7 +385,8 @@ pub fn check_backup_spec(
 
     for (label, target) in list_labelled_targets(labels) {
         // The target may be a `VOLUME` of the image, which only the node knows.
-        if label != INCLUDE_LABEL && anonymous_label(labels) == Some(AnonymousOwner::Slot) {
+        let has_slot_volumes = anonymous_label(labels) == Some(AnonymousOwner::Slot);
+        if label == EXCLUDE_LABEL || (label != INCLUDE_LABEL && has_slot_volumes) {
             continue;
         }
 

@@ -6,7 +6,7 @@
 
 use super::{
     members::{MemberBackup, choose_members},
-    needs::{BackupDemand, CoverageGap, DataSite, MountNeed},
+    needs::{BackupDemand, CoverageGap, DataSite, MountNeed, judge_image_volume},
     pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
     shared_storage::choose_readers,
 };
@@ -316,11 +316,12 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
 
         // A `VOLUME` of the image appears in no spec.
         let prefix = format!("{}:", service.current.spec.name);
-        let anonymous = BackupDemand::Gap(CoverageGap::Anonymous);
-        if crate::volumes::mounts::has_anonymous_data(state, task)
+        let is_lasting = has_lasting_slot(state, task);
+        if is_lasting
+            && crate::volumes::mounts::has_anonymous_data(state, task)
             && own.iter().all(|(name, _)| !name.starts_with(&prefix))
         {
-            let demand = anonymous.clone();
+            let demand = BackupDemand::Gap(judge_image_volume(&service.current.spec));
             let of_image = DataUse {
                 user,
                 target: "",
@@ -333,8 +334,8 @@ fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
         }
 
         // No later task needs the anonymous volume of a job or a canary.
-        if !has_lasting_slot(state, task) {
-            own.retain(|(_, used)| used.demand != anonymous);
+        if !is_lasting {
+            own.retain(|(_, used)| used.demand != BackupDemand::Gap(CoverageGap::Anonymous));
         }
 
         for (name, used) in own {

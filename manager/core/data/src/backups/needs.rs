@@ -10,12 +10,15 @@
 //! Invariant: whatever is not saved has a [`CoverageGap`]. Only [`CoverageGap::is_omission`] decides
 //! that a backup is complete without it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
-    Driver, ImageSharing, Labels, Mount, MountType,
+    Driver, ImageSharing, Labels, Mount, MountType, ServiceSpec,
     backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
-    claims::{BackupChoice, DISPOSABLE_LABEL, Storage, is_host_path, is_shared_target},
+    claims::{
+        BackupChoice, DISPOSABLE_LABEL, Storage, is_host_path, is_shared_target,
+        list_labelled_targets,
+    },
     validate::ImageReference,
 };
 
@@ -24,8 +27,14 @@ use swarm_types::{
 pub enum CoverageGap {
     #[error("a bind needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
     Bind,
-    #[error("the volume needs a name, or its target in the label {DISPOSABLE_LABEL}")]
+    #[error("the volume needs a name, or its target in the label {EXCLUDE_LABEL}")]
     Anonymous,
+    /// Only the node knows the path.
+    #[error(
+        "the image declares a VOLUME, whose path `docker image inspect` shows; \
+         it needs a named volume, or that path in the label {EXCLUDE_LABEL}"
+    )]
+    ImageVolume,
     #[error("the name needs a template with plain fields, or the label {EXCLUDE_LABEL}")]
     Template,
     /// The files are saved, but a task on another node looks for another name.
@@ -85,6 +94,7 @@ impl CoverageGap {
             Self::Unused | Self::Disposable | Self::Excluded => false,
             Self::Bind
             | Self::Anonymous
+            | Self::ImageVolume
             | Self::Template
             | Self::NodeName
             | Self::DriverOptions
@@ -212,6 +222,22 @@ impl MountNeed<'_> {
 #[must_use]
 pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
     BackupChoice::of(labels, &mount.target) == Some(BackupChoice::Excluded)
+}
+
+/// Judges the `VOLUME` of the service's image. The managers do not know its path, so any excluded
+/// target without a mount stands for it.
+pub(super) fn judge_image_volume(spec: &ServiceSpec) -> CoverageGap {
+    let has_mount = |target: &Path| {
+        let containers = spec.task_template.container_spec.iter();
+        containers
+            .flat_map(|container| &container.mounts)
+            .any(|own| Path::new(&own.target) == target)
+    };
+
+    let is_excluded = list_labelled_targets(&spec.labels).any(|(label, target)| {
+        label == EXCLUDE_LABEL && target.is_absolute() && !has_mount(target)
+    });
+    if is_excluded { CoverageGap::Excluded } else { CoverageGap::ImageVolume }
 }
 
 /// The image of a service that the backups lack.

@@ -2,7 +2,7 @@
 
 use super::*;
 use swarm_data::{
-    backups::Coverage,
+    backups::{Coverage, check_backup_spec},
     volumes::{
         has_anonymous_data, image_volume_rules, slot_holders, slot_volumes, take_over_volumes,
     },
@@ -10,6 +10,7 @@ use swarm_data::{
 use swarm_state::Cluster;
 use swarm_types::{
     anonymous_volumes::{ANONYMOUS_LABEL, VolumesByTarget, slot_volume_name},
+    backups::policy::EXCLUDE_LABEL,
     claims::DISPOSABLE_LABEL,
 };
 
@@ -278,6 +279,42 @@ fn a_service_that_is_created_again_finds_the_last_volume_of_its_image() {
 
     assert_eq!(location(&mut world, "db.1"), "n2");
     assert_eq!(told_arrival(&world, "db.1"), arrived_at);
+}
+
+#[test]
+fn a_pruned_named_volume_does_not_take_a_slot_from_the_volume_of_its_image() {
+    let mut world = upgraded_world().service_with("db", 1, mount("wrong")).settled();
+    report_image_volume(&mut world, "db.1", false);
+    let mut world = world.service_with("web", 2, constrain(&["node.hostname==n1"])).settled();
+    world.remove("db");
+    world.settle();
+    defaults::observe(&mut world, "wrong", swarm_types::claims::CopyCondition::Lost, false);
+    world.commit(Actor::Planner, release_unused_copies(&world.state));
+
+    let mut world = world.service_with("db", 1, mount("wrong"));
+
+    assert_eq!(location(&mut world, "db.1"), "n1");
+}
+
+#[test]
+fn a_label_excludes_the_volume_of_an_image_from_the_backups_and_keeps_it() {
+    let list_omissions = |world: &World| {
+        let uncovered = Coverage::of(&world.state).uncovered;
+        Vec::from_iter(uncovered.iter().map(|data| data.gap.is_omission()))
+    };
+    let mut world = upgraded_world().service("db", 1).settled();
+    world.report_change(&world.newest("db.1"), |mut status| {
+        status.container_status.get_or_insert_default().has_anonymous_volume = true;
+        status
+    });
+    assert_eq!(list_omissions(&world), [true]);
+
+    world.update("db", label(EXCLUDE_LABEL, "/var/db"));
+
+    let service = world.get("db");
+    assert_eq!(check_backup_spec(&service.current.spec, None), Ok(()));
+    assert_eq!(list_omissions(&world), [false]);
+    assert!(has_anonymous_data(&world.state, &world.newest("db.1")));
 }
 
 #[test]
