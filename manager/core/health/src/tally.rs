@@ -277,7 +277,7 @@ fn is_of_current_run(service: &Service, task: &Task) -> bool {
     }
 }
 
-/// Unlike `service ls`, it counts the node of a global service while its task waits for a restart.
+/// Unlike `service ls`, it counts the node of a global service whose task has ended for good.
 fn count_desired(state: &State, service: &Service, holders: &[&Arc<Task>]) -> u64 {
     let owner = state.primary_of(&service.current.spec).map_or(service, |primary| primary);
     let spec = &owner.current.spec;

@@ -1,5 +1,6 @@
 //! Counts the running, desired and completed tasks of a service for `service ls`.
 
+use std::collections::BTreeSet;
 use swarm_state::{Service, State, TaskClass};
 use swarm_types::{ReplicatedJob, ServiceStatus, TaskState, sidecar::is_sidecar};
 
@@ -58,10 +59,29 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
             .primary_of(&service.current.spec)
             .map_or(0, |primary| service_status(state, primary).desired_tasks),
         (Some(job), _) => job_size(job).0,
-        (None, true) => desired_count,
+        (None, true) if iteration.is_some() => desired_count,
+        (None, true) => desired_count + count_waiting_nodes(state, service),
         (None, false) => replicas(service),
     };
     status
+}
+
+/// Counts the nodes whose only task of a global service waits, as for a restart. A crashing service
+/// would otherwise show 0/0.
+fn count_waiting_nodes(state: &State, service: &Service) -> u64 {
+    if !state.task_counts(service.id).any(|(class, _)| class.desired == TaskState::Ready) {
+        return 0;
+    }
+
+    let list_nodes = |desired: TaskState| -> BTreeSet<_> {
+        let tasks = state.tasks_of_service(service.id);
+        tasks
+            .filter(|task| task.effective_desired_state() == desired)
+            .map(|task| task.node_id)
+            .collect()
+    };
+    let counted = list_nodes(TaskState::Running);
+    list_nodes(TaskState::Ready).difference(&counted).count() as u64
 }
 
 /// Returns the desired number of slots of a replicated service.

@@ -28,6 +28,17 @@ fn desired_counts_follow_the_service_mode() {
     assert_eq!(counts(&world, "agent"), (2, 2));
 }
 
+#[test]
+fn a_global_service_desires_the_task_that_waits_for_its_restart() {
+    let mut world = World::with_nodes(1).global("agent");
+    world.settle();
+
+    world.report("agent.n1", TaskState::Failed);
+    world.step();
+
+    assert_eq!(counts(&world, "agent"), (0, 1));
+}
+
 fn touches_template(changes: &[Change]) -> bool {
     changes.iter().any(|c| matches!(c, Change::Put { object: Object::Spec(_), .. }))
 }
