@@ -1,5 +1,6 @@
 //! Finds the routes and the nodes of the proxy.
 
+use std::collections::BTreeSet;
 use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
 use swarm_specs::Constraint;
 use swarm_state::{Event, Node, Object, State};
@@ -13,10 +14,33 @@ pub fn compile_routes(state: &State) -> RouteSet {
     compile_routes_for(state, &|_| true)
 }
 
+/// Returns the routes as they will be once the deployments have pruned their services, or `None` if
+/// that changes none. A renamed service gets its route only then, and must listen for it before.
+#[must_use]
+pub fn compile_routes_after_prunes(state: &State) -> Option<RouteSet> {
+    let baselines = state.stacks().iter().flat_map(|stack| stack.deployment.prune.values());
+    let pruned: BTreeSet<ServiceId> = baselines
+        .filter_map(|baseline| state.service(baseline.id))
+        .filter(|service| swarm_routing::has_routing_labels(&service.current.spec.labels))
+        .map(|service| service.id)
+        .collect();
+
+    if pruned.is_empty() { None } else { Some(compile_without(state, &pruned, &|_| true)) }
+}
+
 pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteSet {
+    compile_without(state, &BTreeSet::new(), shows)
+}
+
+fn compile_without(
+    state: &State,
+    ignored: &BTreeSet<ServiceId>,
+    shows: Visibility<'_>,
+) -> RouteSet {
     let Some(proxy) = state.proxy() else { return RouteSet::default() };
 
-    let mut services: Vec<_> = state.services().collect();
+    let mut services: Vec<_> =
+        state.services().filter(|service| !ignored.contains(&service.id)).collect();
     services.sort_by_key(|service| (service.created_at, service.id));
     let specs: Vec<_> =
         services.iter().map(|service| (service.id, &*service.current.spec)).collect();

@@ -36,7 +36,8 @@ mod status;
 mod tests;
 
 pub use compile::{
-    changes_restriction, compile_routes, compile_specs, has_routed_canary, runs_on, web_ui,
+    changes_restriction, compile_routes, compile_routes_after_prunes, compile_specs,
+    has_routed_canary, runs_on, web_ui,
 };
 pub use import::import_certificates;
 pub use monitoring::{add_route_metrics, check_proxy};

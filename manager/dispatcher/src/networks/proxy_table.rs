@@ -18,8 +18,8 @@ use swarm_protocol::proxy::{
     HOLD_MAX, ProxyConfig, Readiness, RoutedCanary, RoutedTask, patch_map,
 };
 use swarm_routes::{
-    affects_certificates, changes_restriction, compile_routes, has_routed_canary,
-    pending_challenges, runs_on, served_certificates, web_ui,
+    affects_certificates, changes_restriction, compile_routes, compile_routes_after_prunes,
+    has_routed_canary, pending_challenges, runs_on, served_certificates, web_ui,
 };
 use swarm_routing::{ManagerPorts, Route};
 use swarm_state::{Attachment, Event, Key, Object, State, Task};
@@ -46,7 +46,7 @@ pub(crate) struct ProxyTable {
     pub(super) ports: RoutedPorts,
 }
 
-/// The ports of each service to which a route leads.
+/// The ports of each service to which a route leads, or will lead after a prune.
 pub(crate) type RoutedPorts = Arc<BTreeMap<ServiceId, BTreeSet<u16>>>;
 
 /// Returns the services whose routed ports differ.
@@ -71,7 +71,9 @@ impl ProxyTable {
         table.web_ui = web_ui(state).map(Arc::new);
         let changes_routes = table.web_ui != self.web_ui
             || *self.config.spec != *spec
-            || events.iter().any(|event| changes_template(event) || changes_restriction(event));
+            || events.iter().any(|event| {
+                changes_template(event) || changes_restriction(event) || changes_prune(event)
+            });
         if changes_routes {
             table.config.spec = Arc::new(spec.clone());
             table.update_routes(state);
@@ -136,7 +138,8 @@ impl ProxyTable {
         );
 
         let mut ports = BTreeMap::<ServiceId, BTreeSet<u16>>::new();
-        for backend in self.routes.iter().flat_map(Route::all_backends) {
+        let future = compile_routes_after_prunes(state).unwrap_or_default();
+        for backend in self.routes.iter().chain(&future.routes).flat_map(Route::all_backends) {
             ports.entry(backend.service).or_default().insert(backend.port);
         }
         let earlier = std::mem::replace(&mut self.ports, Arc::new(ports));
@@ -261,6 +264,16 @@ fn affected_canary(event: &Event) -> Option<ServiceId> {
 fn changes_template(event: &Event) -> bool {
     let template = |object: &Option<Object>| Some(object.as_ref()?.as_service()?.current.template);
     template(&event.old) != template(&event.new)
+}
+
+fn changes_prune(event: &Event) -> bool {
+    let list_pruned = |object: &Option<Object>| match object {
+        Some(Object::Stack(stack)) => {
+            Vec::from_iter(stack.deployment.prune.values().map(|pruned| pruned.id))
+        }
+        _ => Vec::new(),
+    };
+    list_pruned(&event.old) != list_pruned(&event.new)
 }
 
 /// Gives `map` the entries of `desired`, and leaves the equal ones shared with its clones.
