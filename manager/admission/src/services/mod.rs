@@ -32,6 +32,7 @@ use swarm_data::volumes::{
 };
 use swarm_deploy::{repository_of, rollback_target};
 use swarm_planner::{
+    allocator::awaited_ports::find_awaited_port,
     canary::{CanaryError, check_canary_sidecars, check_canary_spec, check_canary_update},
     commands::{
         new_service_with, rollback_service, set_registry_auth, start_rollback, update_service_with,
@@ -902,7 +903,16 @@ fn check_dependencies(
 ) -> ApiResult<Vec<Guard>> {
     let has_same_ports = existing
         .is_some_and(|service| service.current.spec.claimed_ports().eq(spec.claimed_ports()));
-    let mut guards = if has_same_ports { Vec::new() } else { check_ports(state, spec, existing)? };
+    // A service that waits for a port may be scaled. Any other change would succeed, and not serve.
+    let awaits_port = existing.is_some_and(|service| {
+        find_awaited_port(state, service.id, spec).is_some()
+            && !is_same_spec(&service.current.spec, spec)
+    });
+    let mut guards = if has_same_ports && !awaits_port {
+        Vec::new()
+    } else {
+        check_ports(state, spec, existing)?
+    };
 
     if is_sidecar(&spec.labels) {
         guards.push(Guard::Unchanged(Table::Services, state.changed(Table::Services)));

@@ -6,7 +6,7 @@ use crate::{
         loads::Loads,
         quarantine::{AddressQuarantine, end_contests},
     },
-    allocator::{addresses, lost_holders::is_reclaimable, networks},
+    allocator::{addresses, awaited_ports::lacks_port, lost_holders::is_reclaimable, networks},
     attachments::reap_attachments,
     clock_skew::{correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
@@ -63,6 +63,8 @@ pub struct Planner {
     globals: BTreeSet<ServiceId>,
     /// The services with unplaced tasks.
     waiting: BTreeSet<ServiceId>,
+    /// The services whose endpoint lacks an ingress port of their spec.
+    lacking_ports: BTreeSet<ServiceId>,
     /// The services with a relocation that waits or runs.
     relocating: BTreeSet<ServiceId>,
     /// The services with absent tasks.
@@ -102,6 +104,7 @@ impl Planner {
             loads: Loads::default(),
             globals: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            lacking_ports: state.services().filter(|s| lacks_port(s)).map(|s| s.id).collect(),
             relocating: BTreeSet::new(),
             absent: BTreeSet::new(),
             with_quorum_marks: BTreeSet::new(),
@@ -167,6 +170,7 @@ impl Planner {
             mark_groups(&mut self.dirty_set, state, event);
             self.mark_next_writers(event, state);
             self.mark_absences(event);
+            self.mark_port_claimants(event);
             self.observe_homes(event, state);
             if let Some(Object::Task(task)) = &event.new
                 && is_reclaimable(state, task)
@@ -461,6 +465,16 @@ impl Planner {
         }
     }
 
+    /// Another service may release a port, and a deployment may prune its holder. The claimant may
+    /// have no unplaced task that would lead a pass to it.
+    fn mark_port_claimants(&mut self, event: &Event) {
+        if matches!(event.key, Key::Service(_) | Key::Stack(_)) {
+            for id in &self.lacking_ports {
+                self.dirty_set.mark_service(*id);
+            }
+        }
+    }
+
     /// A task that is ready may wait for the task of another service that writes its data.
     fn mark_next_writers(&mut self, event: &Event, state: &State) {
         if state.volumes().iter().len() == 0 {
@@ -577,6 +591,7 @@ impl Planner {
         new: Option<&Arc<Service>>,
     ) {
         set_membership(&mut self.globals, id, new.is_some_and(|s| s.current.spec.mode.is_global()));
+        set_membership(&mut self.lacking_ports, id, new.is_some_and(|s| lacks_port(s)));
 
         let has_data_with_home = old
             .into_iter()

@@ -1,12 +1,14 @@
 //! Stages the services of a stack.
 //!
 //! A published port has one holder, so the service that loses it is staged first. If its own step
-//! comes later, it loses only the port now. A route may have two claimants for a while, and the
-//! older service serves it.
+//! comes later, it loses only the port now. A pruned service keeps its ports until its removal, and
+//! the claimant waits for them. A route may have two claimants for a while, and the older service
+//! serves it.
 
 use super::Staging;
 use crate::{
     ApiError,
+    commit::WritePlan,
     payload_kind::PayloadKind,
     resolve::ResolveError,
     services::{StackStep, host_access::describe_new_access, plan_stack_service, service_spec},
@@ -17,16 +19,22 @@ use swarm_access::{
     View, describe_first_defaults, describe_new_defaults, user_data::describe_takeover,
 };
 use swarm_deploy::needs_retry;
-use swarm_planner::{commands::update_service, cron::runs_on_update, revisions::canonical_spec};
+use swarm_planner::{
+    allocator::{
+        awaited_ports::{find_awaited_port, without_claimed_ports},
+        leave_taken_ports,
+    },
+    commands::update_service,
+    cron::runs_on_update,
+    revisions::canonical_spec,
+};
 use swarm_state::{Change, Object, RevisionService, Service, State, StoredSpec};
 use swarm_types::{
-    ADDRESS_LABEL, ConfigId, ContainerSpec, PortConfig, RegistryAuth, SecretId, ServiceId,
-    ServiceSpec,
+    ADDRESS_LABEL, ConfigId, ContainerSpec, RegistryAuth, SecretId, ServiceId, ServiceSpec,
     backups::policy::INCLUDE_LABEL,
-    bound_ports::BoundPort,
     deploy::{COMPOSE_LABEL, NODE_CONSTRAINT, PayloadVersions},
     members::UNHEALTHY_LABEL,
-    validate::{ImageReference, PortHolder, check_ports_free},
+    validate::ImageReference,
 };
 
 pub struct ServiceStep<'a> {
@@ -36,6 +44,14 @@ pub struct ServiceStep<'a> {
     pub auth: Option<Arc<RegistryAuth>>,
     /// The revision to which a rollback returns. It starts no canary.
     pub restored: Option<&'a RevisionService>,
+}
+
+/// The services that give up the ports and routes that a step claims.
+#[derive(Clone, Copy)]
+struct Yielding<'a> {
+    all: &'a BTreeSet<ServiceId>,
+    /// These give up a port only with their removal.
+    pruned: &'a BTreeSet<ServiceId>,
 }
 
 impl Staging<'_> {
@@ -50,7 +66,13 @@ impl Staging<'_> {
         versions: &PayloadVersions,
     ) -> ApiResult<Vec<(ServiceId, bool)>> {
         let others = self.services_beside(steps);
-        self.put_each_service(steps, versions, &others).into_iter().collect()
+        let pruned: BTreeSet<ServiceId> = match self.state().stacks().named(&self.stack) {
+            Some(stack) => stack.deployment.prune.values().map(|pruned| pruned.id).collect(),
+            None => BTreeSet::new(),
+        };
+
+        let yielding = Yielding { all: &others, pruned: &pruned };
+        self.put_in_port_order(steps, versions, yielding).into_iter().collect()
     }
 
     /// Returns the services of the stack that no step names.
@@ -66,13 +88,22 @@ impl Staging<'_> {
             .collect()
     }
 
-    /// Returns a result for each step. The `yielding` services give up the ports and routes that a
-    /// step claims.
+    /// Returns a result for each step. The steps may claim the ports and routes of the `pruned`
+    /// services.
     pub fn put_each_service(
         &mut self,
         steps: &[ServiceStep<'_>],
         versions: &PayloadVersions,
-        yielding: &BTreeSet<ServiceId>,
+        pruned: &BTreeSet<ServiceId>,
+    ) -> Vec<ApiResult<(ServiceId, bool)>> {
+        self.put_in_port_order(steps, versions, Yielding { all: pruned, pruned })
+    }
+
+    fn put_in_port_order(
+        &mut self,
+        steps: &[ServiceStep<'_>],
+        versions: &PayloadVersions,
+        yielding: Yielding<'_>,
     ) -> Vec<ApiResult<(ServiceId, bool)>> {
         let mut results: Vec<_> =
             steps.iter().map(|step| self.put_service(step, versions, yielding)).collect();
@@ -98,7 +129,7 @@ impl Staging<'_> {
         }
 
         let mut route_errors =
-            crate::routes::check_staged_services(&self.view, &self.base, &written, yielding);
+            crate::routes::check_staged_services(&self.view, &self.base, &written, yielding.all);
         let finish = |(step, result): (&ServiceStep<'_>, ApiResult<(ServiceId, bool)>)| {
             let result = result.and_then(|staged| match route_errors.remove(&staged.0) {
                 Some(errors) => Err(ApiError::Routes(errors)),
@@ -115,7 +146,7 @@ impl Staging<'_> {
         &mut self,
         step: &ServiceStep<'_>,
         versions: &PayloadVersions,
-        yielding: &BTreeSet<ServiceId>,
+        yielding: Yielding<'_>,
     ) -> ApiResult<(ServiceId, bool)> {
         let stored = self.state().service_named(&step.spec.name).cloned();
         self.check_owner(
@@ -131,24 +162,7 @@ impl Staging<'_> {
             None => StackStep::Deploy(versions.clone()),
         };
 
-        let mut released = BTreeSet::new();
-        let plan = loop {
-            match plan_stack_service(
-                self.committer,
-                &self.view,
-                spec.clone(),
-                step.auth.clone(),
-                kind.clone(),
-            ) {
-                // Each holder gets one attempt to release its ports, so the loop ends.
-                Err(ApiError::PortInUse(conflict))
-                    if yielding.contains(&conflict.id) && released.insert(conflict.id) =>
-                {
-                    self.release_ports(conflict.id, &spec)?;
-                }
-                result => break result?,
-            }
-        };
+        let plan = self.claim_ports(&spec, step.auth.as_ref(), &kind, yielding)?;
 
         let access =
             describe_new_access(stored.as_ref().map(|stored| &*stored.current.spec), &spec);
@@ -206,27 +220,76 @@ impl Staging<'_> {
         }
     }
 
-    fn release_ports(&mut self, id: ServiceId, claimant: &ServiceSpec) -> ApiResult<()> {
-        // An update would run a job again, so a job keeps its ports.
-        let Some(holder) = self.state().service(id).filter(|holder| holder.job.is_none()) else {
-            return Ok(());
-        };
+    /// Plans the write of a service, after the yielding services have released its ports.
+    fn claim_ports(
+        &mut self,
+        spec: &ServiceSpec,
+        auth: Option<&Arc<RegistryAuth>>,
+        kind: &StackStep,
+        yielding: Yielding<'_>,
+    ) -> ApiResult<WritePlan<(ServiceId, Option<String>)>> {
+        let mut released = BTreeSet::new();
+        // Admission sees the pruned services without the ports, and the batch leaves them alone.
+        let mut assumed = Vec::new();
+        loop {
+            let mut view = self.view.clone();
+            if !assumed.is_empty() {
+                view.state = view.state.preview_changes(assumed.clone());
+            }
 
-        let mut spec = ServiceSpec::clone(&holder.current.spec);
-        let claimed = Vec::from_iter(claimant.claimed_ports());
-        let is_free = |port: &PortConfig| {
-            let held = PortHolder { id, name: "", ports: [std::slice::from_ref(port), &[]] };
-            check_ports_free(&claimed, std::iter::once(held)).is_ok()
-        };
-
-        spec.endpoint_spec.get_or_insert_default().ports.retain(is_free);
-        let kept =
-            BoundPort::of(&spec.labels).into_iter().filter(|port| is_free(&port.to_host_port()));
-        BoundPort::write_label(kept, &mut spec.labels);
-
-        let changes = update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>);
-        self.add(Vec::new(), changes)
+            let planned = plan_stack_service(
+                self.committer,
+                &view,
+                spec.clone(),
+                auth.cloned(),
+                kind.clone(),
+            )
+            .and_then(|plan| check_awaited_ports(&view.state, spec, kind).map(|()| plan));
+            match planned {
+                // Each holder gets one attempt to release its ports, so the loop ends.
+                Err(ApiError::PortInUse(conflict))
+                    if yielding.all.contains(&conflict.id) && released.insert(conflict.id) =>
+                {
+                    let release = plan_release(self.state(), conflict.id, spec);
+                    if yielding.pruned.contains(&conflict.id) {
+                        assumed.extend(release);
+                    } else {
+                        self.add(Vec::new(), release)?;
+                    }
+                }
+                result => {
+                    let mut plan = result?;
+                    leave_taken_ports(self.state(), &mut plan.changes);
+                    return Ok(plan);
+                }
+            }
+        }
     }
+}
+
+/// A deployment must not succeed with a service that still waits for a port, even if its spec is
+/// unchanged. The steps of a rollback must not fail halfway.
+fn check_awaited_ports(state: &State, spec: &ServiceSpec, kind: &StackStep) -> ApiResult<()> {
+    let Some(stored) = state.service_named(&spec.name) else { return Ok(()) };
+    if matches!(kind, StackStep::Restore(..)) {
+        return Ok(());
+    }
+
+    match find_awaited_port(state, stored.id, spec) {
+        Some(conflict) => Err(ApiError::PortInUse(conflict)),
+        None => Ok(()),
+    }
+}
+
+fn plan_release(state: &State, id: ServiceId, claimant: &ServiceSpec) -> Vec<Change> {
+    // An update would run a job again, so a job keeps its ports.
+    let Some(holder) = state.service(id).filter(|holder| holder.job.is_none()) else {
+        return Vec::new();
+    };
+
+    let claimed = Vec::from_iter(claimant.claimed_ports());
+    let spec = without_claimed_ports(&holder.current.spec, &claimed);
+    update_service(holder, spec, crate::now(), &mut rand::random::<[u8; 16]>)
 }
 
 fn is_equivalent(old: &StoredSpec, new: &StoredSpec) -> bool {

@@ -4,6 +4,9 @@ use super::{
     plans::{deploy_request, plan_of, request_of},
     *,
 };
+use std::time::Duration;
+use swarm_admission::stacks::step::advance_stack;
+use swarm_deploy::LeaderTime;
 
 const REFUSAL: &str = "shop_new: no node satisfies its placement, so it cannot replace shop_old";
 
@@ -71,4 +74,85 @@ async fn no_service_is_pruned_for_a_successor_that_its_affinity_keeps_from_each_
 
         assert_eq!(errors.contains(REFUSAL), is_refused, "{partner}: {errors}");
     }
+}
+
+const OLD_SITE: &str = "services: {old: {image: x, ports: ['8080:80']}}";
+const NEW_SITE: &str = "services: {new: {image: y, ports: ['8080:80']}}";
+
+/// Returns the services whose endpoint has a port.
+fn list_publishers(world: &World) -> Vec<String> {
+    let state = world.store.state();
+    let publishers = state.services().filter(|service| !service.endpoint.ports.is_empty());
+    publishers.map(|service| service.current.spec.name.clone()).collect()
+}
+
+/// Deploys a file while no planner runs, so that it fails at its timeout.
+async fn time_out(world: &World, client: &Client, file: &str) {
+    allowed(client.post("/swarm/stacks/shop/deploy", &request_of(client, file).await).await);
+
+    let leader_since = crate::now();
+    let time = LeaderTime { now: leader_since.after(Duration::from_secs(3600)), leader_since };
+    advance_stack(&world.context.committer, "shop", time).await.unwrap();
+    assert_eq!(world.get("/swarm/stacks/shop/deployment").await.1["Outcome"], "failed");
+}
+
+async fn list_revisions(client: &Client) -> Vec<Value> {
+    let history = allowed(client.get("/swarm/stacks/shop/history").await);
+    history.as_array().unwrap().iter().map(|revision| revision["Description"].clone()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pruned_service_keeps_its_ingress_port_until_its_successor_is_ready() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    deploy_request(&world, &admin, &request_of(&admin, OLD_SITE).await).await;
+    let before = stored(&world, "shop_old");
+
+    time_out(&world, &admin, NEW_SITE).await;
+
+    assert_eq!(list_publishers(&world), ["shop_old"]);
+    assert_eq!(stored(&world, "shop_old").spec_version, before.spec_version);
+
+    // The successor cannot serve without a prune.
+    let request = request_of(&admin, NEW_SITE).await;
+    let unpruned = plan_of(&admin, &with(request.clone(), "/Prune", json!(false))).await;
+    assert!(unpruned.errors.concat().contains("already in use"), "{:?}", unpruned.errors);
+    let (_, refusal) =
+        admin.update("shop_new", "", |spec| with_container(spec, "Image", json!("z"))).await;
+    assert!(message(&refusal).contains("already in use"), "{refusal}");
+
+    deploy_request(&world, &admin, &request).await;
+
+    assert_eq!(list_publishers(&world), ["shop_new"]);
+    assert_eq!(list_revisions(&admin).await, ["changed new, old", "created"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_port_that_a_failed_deployment_has_moved_is_no_change_of_another_client() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    let first = request_of(&admin, OLD_SITE).await;
+    deploy_request(&world, &admin, &first).await;
+    let moved =
+        "services: {old: {image: z, depends_on: [new]}, new: {image: y, ports: ['8080:80']}}";
+    time_out(&world, &admin, moved).await;
+
+    allowed(admin.post("/swarm/stacks/shop/deploy", &first).await);
+
+    assert_eq!(list_revisions(&admin).await, ["changed old, new", "changed new, old", "created"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_is_judged_by_the_route_that_it_will_get() {
+    let (world, _) = routes::shop_with_proxy().await;
+    let admin = Client::admin(&world);
+    let file = "services: {NAME: {image: x, deploy: {labels: ['swarm.route=shop.test:80']}}}";
+    deploy_request(&world, &admin, &request_of(&admin, &file.replace("NAME", "old")).await).await;
+
+    let renamed = request_of(&admin, &file.replace("NAME", "new")).await;
+    allowed(admin.post("/swarm/stacks/shop/deploy", &renamed).await);
+
+    let future = swarm_routes::compile_routes_after_prunes(&world.store.state()).unwrap();
+    assert!(future.routes.iter().any(|route| route.service_name == "shop_new"));
+    assert!(routes::route_of(&world, "shop_old").is_some());
 }

@@ -2,6 +2,7 @@
 //! `steps.rs` writes what is due, and `verdict.rs` ends it.
 
 mod baseline;
+mod displaced;
 mod jobs;
 mod judgement;
 mod progress;

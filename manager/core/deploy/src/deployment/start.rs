@@ -1,6 +1,7 @@
 //! Accepts a deployment: records its revision, and replaces the deployment that runs.
 
 use super::{
+    displaced::inherit_displaced,
     jobs::cancel_jobs,
     progress::summarize,
     verdict::{end_deployment, orphan_deadline, set_outcome},
@@ -49,6 +50,12 @@ pub fn start_deployment(
     ids: &mut dyn IdSource,
 ) -> (u64, Vec<Change>) {
     let mut old = state.stacks().named(name).map(|stack| Stack::clone(stack));
+    let displaced = match &old {
+        Some(old) if options.restores.is_none() => {
+            inherit_displaced(state, &old.deployment, &revision)
+        }
+        _ => Vec::new(),
+    };
     if let Some(old) = old.as_mut().filter(|old| !old.deployment.outcome.is_final()) {
         old.deployment.message =
             format!("a newer deployment by {} has replaced this one", options.created_by);
@@ -110,6 +117,7 @@ pub fn start_deployment(
         failed_steps: Vec::new(),
         prune,
         payload_baseline: current_payload_versions(state, name),
+        displaced,
     };
 
     let offered_images = match &old {

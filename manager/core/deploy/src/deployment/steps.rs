@@ -3,10 +3,11 @@
 use super::{
     LeaderTime,
     baseline::{find_other_author, staged_revision_index},
+    displaced::{gives_back, judge_returns, list_port_holders, record_displaced},
     jobs::awaited_runs,
     judgement::{Judge, stop_job_retries},
     takeover::takes_over,
-    verdict::{fail_deployment, finish_deployment},
+    verdict::{end_deployment, fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
 };
 use crate::history::{
@@ -14,9 +15,10 @@ use crate::history::{
 };
 use std::{sync::Arc, time::Duration};
 use swarm_health::Observation;
+use swarm_planner::allocator::awaited_ports::claim_free_ports;
 use swarm_state::{
-    Change, DeploymentStep, Guard, Key, Object, RevisionService, Service, Stack, StackDeployment,
-    State, Table, Task,
+    Change, DeploymentStep, Guard, Key, Object, ReturnPhase, RevisionService, Service, Stack,
+    StackDeployment, State, Table, Task,
 };
 use swarm_types::{
     JobStatus, PayloadId, Timestamp, Version,
@@ -82,8 +84,8 @@ pub fn advance_deployment<W: StackWriter>(
     Ok(())
 }
 
-/// Does the first of these that applies: yield to another client, record phases, fail, succeed,
-/// begin steps, time out.
+/// Does the first of these that applies: yield to another client, give ports back, record phases,
+/// fail, succeed, begin steps, time out.
 fn run_round<W: StackWriter>(
     writer: &mut W,
     view: &DeploymentView<'_>,
@@ -93,7 +95,9 @@ fn run_round<W: StackWriter>(
     let state = writer.state().clone();
     let deployment = stack.deployment.clone();
 
-    if let Some(message) = describe_interference(&state, &deployment) {
+    if !gives_back(&deployment)
+        && let Some(message) = describe_interference(&state, &deployment)
+    {
         stack.deployment.fallback = None;
         return writer.add(Vec::new(), fail_deployment(&state, stack, message, time.now));
     }
@@ -104,6 +108,10 @@ fn run_round<W: StackWriter>(
             step.started_at = step.started_at.min(time.now);
         }
         return Ok(());
+    }
+
+    if gives_back(&deployment) {
+        return return_displaced(writer, stack, time);
     }
 
     let judge = Judge { state: &state, view, deployment: &deployment, time };
@@ -173,6 +181,41 @@ fn run_round<W: StackWriter>(
     }
 
     Ok(())
+}
+
+/// Creates the displaced services in place of their successors, and ends the deployment when they
+/// serve.
+fn return_displaced<W: StackWriter>(
+    writer: &mut W,
+    stack: &mut Stack,
+    time: LeaderTime,
+) -> Result<(), W::Error> {
+    let state = writer.state().clone();
+    let deployment = &mut stack.deployment;
+
+    if deployment.displaced.iter().all(|entry| entry.phase == ReturnPhase::Begun) {
+        if let Some(results) = judge_returns(&state, deployment, time) {
+            let parts = Vec::from_iter([deployment.message.clone()].into_iter().chain(results));
+            deployment.message = parts.join("; ");
+            end_deployment(stack, Outcome::Failed, time.now);
+        }
+        return Ok(());
+    }
+
+    let mut returning = Vec::new();
+    for entry in &mut deployment.displaced {
+        let remaining = writer.state().clone();
+        for holder in list_port_holders(&remaining, &stack.name, &entry.service.spec) {
+            writer.remove_service(holder)?;
+            deployment.message += &format!("; service {} was removed", holder.current.spec.name);
+        }
+
+        // A service in that list would wait for the other writers of its data.
+        deployment.prune.remove(&entry.service.spec.name);
+        entry.phase = ReturnPhase::Begun;
+        returning.push(rotate_service(&state, &entry.service));
+    }
+    writer.put_services(&returning, None)
 }
 
 fn describe_failure(step: &DeploymentStep) -> String {
@@ -249,14 +292,22 @@ fn begin_steps<W: StackWriter>(
     let due = || deployment.steps.iter().filter(|step| is_due(step));
     let writes: Vec<_> = due().filter_map(|step| plan_write(&before, deployment, step)).collect();
 
+    // An unchanged service may already wait for a holder.
+    let target = revision_of(&before, deployment.target);
+    let successors =
+        Vec::from_iter(due().filter_map(|step| Some(&*target.service(&step.name)?.spec)));
+    let pruned = deployment.prune.values().filter_map(|baseline| before.service(baseline.id));
+    let holders = Vec::from_iter(pruned.filter(|holder| {
+        successors.iter().any(|spec| takes_over(&before, spec, &holder.current.spec))
+    }));
+
     // The scheduler starts the new tasks after those of these services have ended.
-    for holder in deployment.prune.values().filter_map(|baseline| before.service(baseline.id)) {
-        // An unchanged service may already wait for the holder.
-        let mut services =
-            due().filter_map(|step| revision_of(&before, deployment.target).service(&step.name));
-        if services.any(|service| takes_over(&before, &service.spec, &holder.current.spec)) {
-            writer.remove_service(holder)?;
-        }
+    for holder in &holders {
+        writer.remove_service(holder)?;
+    }
+    // A rollback leaves its pruned services on purpose.
+    if !deployment.is_rollback {
+        record_displaced(&before, &mut deployment.displaced, &holders, &successors);
     }
 
     if !writes.is_empty() {
@@ -405,8 +456,8 @@ fn mark_rollback(state: &State, old: &Service, service: &Service, now: Timestamp
     Change::update(Object::Service(Arc::new(service)))
 }
 
-/// Prunes all but the jobs with an awaited run, and makes the deployed versions of secrets and
-/// configs current.
+/// Prunes all but the jobs with an awaited run, passes their ingress ports on, and makes the
+/// deployed versions of secrets and configs current.
 fn complete_stack<W: StackWriter>(
     writer: &mut W,
     deployment: &StackDeployment,
@@ -418,6 +469,14 @@ fn complete_stack<W: StackWriter>(
         .filter(|(name, _)| awaited_runs(&state, deployment).all(|(running, _)| running != *name));
     for service in idle.filter_map(|(_, baseline)| state.service(baseline.id)) {
         writer.remove_service(service)?;
+    }
+
+    // With the removal in the same batch, the port is never closed.
+    for step in &deployment.steps {
+        let Some(service) = writer.state().service_named(&step.name) else { continue };
+        if let Some(claim) = claim_free_ports(writer.state(), service) {
+            writer.add(Vec::new(), vec![claim])?;
+        }
     }
 
     for (key, version) in deployed_versions(&state, deployment) {

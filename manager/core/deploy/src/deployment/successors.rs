@@ -5,7 +5,7 @@
 //! where `web` will run, so the deployment judges `edge` after that move, and keeps `proxy`.
 
 use super::{
-    takeover::{gives_way, takes_work},
+    takeover::{gives_way, needs_host_port, takes_work},
     waiting::is_open,
 };
 use crate::{
@@ -74,11 +74,15 @@ impl<'a> Successors<'a> {
         self.is_new(name) && !is_paused_on_purpose(spec) || self.replaces_pruned(name)
     }
 
-    /// Whether a pruned service that still runs makes way for this one.
+    /// Whether a pruned service makes way for this one, and still runs or may return.
     pub(super) fn replaces_pruned(&self, name: &str) -> bool {
         let Some(new) = self.find_spec(name) else { return false };
-        let is_new = self.is_new(name);
+        let mut displaced = self.stack.deployment.displaced.iter();
+        if displaced.any(|entry| needs_host_port(new, &entry.service.spec)) {
+            return true;
+        }
 
+        let is_new = self.is_new(name);
         self.predecessors.iter().any(|old| {
             let old = &*old.current.spec;
             let has_job = old.mode.is_job() || new.mode.is_job();
@@ -98,7 +102,7 @@ impl<'a> Successors<'a> {
     }
 
     /// Returns why a global service must not take the data, the port or the route of a pruned one
-    /// yet. Its tasks can start only afterwards, so the deployment asks whether they get a node.
+    /// yet. Its tasks may start only afterwards, so the deployment asks whether they get a node.
     pub(super) fn describe_wait(&self, name: &str, graph: &DependencyGraph<'a>) -> Option<String> {
         // A sidecar cannot be written before its primary.
         let primary = primary_name(&self.find_spec(name)?.labels);

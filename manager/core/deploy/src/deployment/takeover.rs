@@ -1,7 +1,7 @@
 //! Decides which pruned service must make way for another one, as after a rename.
 
 use crate::history::repository_of;
-use std::collections::BTreeSet;
+use swarm_planner::allocator::awaited_ports::is_same_fixed_port;
 use swarm_state::State;
 use swarm_types::{PublishMode, ROUTE_LABEL, ServiceSpec};
 
@@ -9,19 +9,25 @@ use swarm_types::{PublishMode, ROUTE_LABEL, ServiceSpec};
 /// services are pruned last.
 #[must_use]
 pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
-    let host_ports = |spec: &ServiceSpec| {
-        let fixed = spec
-            .claimed_ports()
-            .filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
-        BTreeSet::from_iter(fixed.map(|port| (port.protocol, port.published_port)))
-    };
-
-    swarm_data::volumes::contested_data(state, spec, holder).is_some()
-        || !host_ports(spec).is_disjoint(&host_ports(holder))
+    takes_data(state, spec, holder) || needs_host_port(spec, holder)
 }
 
-/// Whether the data, a port or the route of `old` changes hands at the step of `new`, and thus
-/// before a task of `new` can run.
+pub(super) fn takes_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
+    swarm_data::volumes::contested_data(state, spec, holder).is_some()
+}
+
+/// Whether both specs publish one port, and one of them in host mode. An ingress port needs no
+/// early removal, because it moves between running services.
+pub(super) fn needs_host_port(spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
+    spec.claimed_ports().any(|port| {
+        holder.claimed_ports().any(|held| {
+            let modes = [port.publish_mode, held.publish_mode];
+            is_same_fixed_port(&port, &held) && modes.contains(&PublishMode::Host)
+        })
+    })
+}
+
+/// Whether `new` gets the data, a port or the route of `old`.
 pub(super) fn takes_work(state: &State, new: &ServiceSpec, old: &ServiceSpec) -> bool {
     takes_over(state, new, old) || shares_entry_point(old, new)
 }
@@ -48,9 +54,5 @@ fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         return true;
     }
 
-    let taken =
-        BTreeSet::from_iter(one.claimed_ports().map(|port| (port.protocol, port.published_port)));
-    other.claimed_ports().any(|port| {
-        port.published_port != 0 && taken.contains(&(port.protocol, port.published_port))
-    })
+    one.claimed_ports().any(|port| other.claimed_ports().any(|own| is_same_fixed_port(&port, &own)))
 }

@@ -2,6 +2,7 @@
 
 use super::{
     baseline::find_other_author,
+    displaced::{gives_back, plan_returns},
     jobs::{awaited_runs, cancel_jobs},
     start::new_step,
     takeover::takes_over,
@@ -37,7 +38,8 @@ pub fn orphan_deadline(state: &State, stack: &Stack) -> Option<Timestamp> {
     }
 }
 
-/// Ends the deployment, unless it has a revision to return to. Returns the changes of its jobs.
+/// Ends the deployment, unless it has a revision to return to or a port to give back. Returns the
+/// changes of its jobs.
 #[must_use]
 pub fn fail_deployment(
     state: &State,
@@ -49,6 +51,12 @@ pub fn fail_deployment(
     let changes = cancel_jobs(state, deployment, deployment.fallback.is_some());
 
     truncate_status_text(&mut reason);
+    if gives_back(deployment) {
+        deployment.message += &format!("; the pruned service could not be restored: {reason}");
+        end_deployment(stack, Outcome::Failed, now);
+        return changes;
+    }
+
     deployment.message = match deployment.outcome {
         Outcome::RollingBack if has_target_specs(state, deployment) => {
             format!(
@@ -62,9 +70,14 @@ pub fn fail_deployment(
         _ => reason,
     };
 
-    match deployment.fallback.take() {
-        Some(fallback) => begin_rollback(state, stack, fallback, now),
-        None => end_deployment(stack, Outcome::Failed, now),
+    if let Some(fallback) = deployment.fallback.take() {
+        begin_rollback(state, stack, fallback, now);
+        return changes;
+    }
+
+    plan_returns(state, stack);
+    if !gives_back(&stack.deployment) {
+        end_deployment(stack, Outcome::Failed, now);
     }
     changes
 }
@@ -89,6 +102,7 @@ fn begin_rollback(state: &State, stack: &mut Stack, fallback: StackRevisionId, n
     deployment.author.ignores_quorum = false;
     let pruned = std::mem::take(&mut deployment.prune);
     deployment.payload_baseline.clear();
+    deployment.displaced.clear();
 
     for step in std::mem::take(&mut deployment.steps) {
         let own = step.baseline.and_then(|baseline| {
@@ -163,6 +177,7 @@ pub(super) fn finish_deployment(state: &State, stack: &mut Stack, now: Timestamp
 
 pub(super) fn end_deployment(stack: &mut Stack, outcome: Outcome, now: Timestamp) {
     stack.deployment.fallback = None;
+    stack.deployment.displaced.clear();
     for step in stack.deployment.steps.iter_mut().filter(|step| !has_begun(step)) {
         step.phase = ServicePhase::Skipped;
     }

@@ -97,7 +97,7 @@ pub(crate) fn rotate_service(state: &State, service: &RevisionService) -> Revisi
 }
 
 /// A forced restart is no part of a revision.
-pub(super) fn capture_service(state: &State, stored: &StoredSpec) -> RevisionService {
+pub(crate) fn capture_service(state: &State, stored: &StoredSpec) -> RevisionService {
     let StoredSpec { spec, payload_versions, registry_auth, limited_author, .. } = stored.clone();
     let mut spec = with_network_names(state, Arc::unwrap_or_clone(spec));
     spec.task_template.force_update = 0;

@@ -10,7 +10,8 @@ mod stack_target;
 
 pub use contents::{capture_revision, is_deployed};
 pub(crate) use contents::{
-    count_of, current_payload_versions, kept_version, rotate_service, with_count, without_canaries,
+    capture_service, count_of, current_payload_versions, kept_version, rotate_service, with_count,
+    without_canaries,
 };
 pub(crate) use counts::{baseline_of, former_count, limit_to_writers};
 pub(crate) use left::{has_left_spec, left_revisions};

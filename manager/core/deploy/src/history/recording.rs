@@ -9,7 +9,8 @@ use super::{
     revision_of, stack_services,
 };
 use std::sync::Arc;
-use swarm_state::{Change, Object, RevisionEntry, Service, StackRevision, State};
+use swarm_planner::allocator::awaited_ports::without_claimed_ports;
+use swarm_state::{Change, Object, RevisionEntry, RevisionService, Service, StackRevision, State};
 use swarm_types::{
     IdSource, StackRevisionId, Timestamp,
     deploy::{Outcome, Revision},
@@ -52,7 +53,8 @@ impl<'a> History<'a> {
     }
 
     /// Whether other clients have changed the services. A canary, a rotation, and the mix of
-    /// revisions after a failed deployment are no drift.
+    /// revisions after a failed deployment are no drift. Neither is a port that such a deployment
+    /// has moved before the step of its holder.
     pub(super) fn has_drift(&self) -> bool {
         let last_good = self.last_good();
         let recent = || {
@@ -62,12 +64,15 @@ impl<'a> History<'a> {
                 .skip_while(|revision| last_good.is_some_and(|id| id != revision.id))
         };
 
+        let unsuccessful = || recent().skip(last_good.iter().len());
+
         let is_recorded = |live: &Service| {
             let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
             let mut recorded = recent().filter_map(|revision| revision.service(&live.spec.name));
             recorded.any(|recorded| {
                 is_same_service(recorded, &live)
                     || is_same_service(&rotate_service(self.state, recorded), &live)
+                    || unsuccessful().any(|revision| has_yielded_ports(recorded, &live, revision))
             })
         };
 
@@ -233,4 +238,20 @@ impl<'a> History<'a> {
 
         (self.revisions.into_iter().map(|(entry, _)| entry).collect(), changes)
     }
+}
+
+/// Whether `live` differs from `recorded` only in ports that other services of `revision` claim.
+fn has_yielded_ports(
+    recorded: &RevisionService,
+    live: &RevisionService,
+    revision: &StackRevision,
+) -> bool {
+    let others = revision.services.iter().filter(|other| other.spec.name != live.spec.name);
+    let claimed = Vec::from_iter(others.flat_map(|other| other.spec.claimed_ports()));
+    let without_claimed = |service: &RevisionService| RevisionService {
+        spec: Arc::new(without_claimed_ports(&service.spec, &claimed)),
+        ..service.clone()
+    };
+
+    is_same_service(&without_claimed(recorded), &without_claimed(live))
 }

@@ -1,6 +1,7 @@
 //! Tests global services without a node, and when a deployment gives up a pruned service.
 
 use crate::world::World;
+use swarm_deploy::stack_history;
 use swarm_types::deploy::RollbackScope;
 
 const NO_NODE: &str = "no node satisfies its placement";
@@ -72,4 +73,57 @@ fn a_service_stays_if_its_optional_successor_fails() {
 
     assert!(verdict.starts_with("failed service new"), "{verdict}");
     assert_eq!(world.running("old"), ["1", "1"]);
+}
+
+#[test]
+fn a_failed_successor_gives_the_host_port_back_also_after_an_election() {
+    let mut undisturbed = World::deployed("old=1 global port; web=1");
+    undisturbed.start("new=bad global port; web=2", RollbackScope::Service);
+
+    while !undisturbed.is_finished() {
+        let mut world = undisturbed.clone();
+        world.elect();
+        let verdict = world.finish();
+
+        let case = format!("election after {} s: {verdict}", undisturbed.seconds);
+        assert!(verdict.starts_with("failed service new"), "{case}");
+        assert!(verdict.ends_with("service old serves its port again"), "{case}");
+        assert_eq!(world.images(), "old=1 web=2", "{case}");
+        assert_eq!(world.running("old"), ["1", "1"], "{case}");
+        undisturbed.tick();
+    }
+}
+
+#[test]
+fn a_host_port_returns_after_an_interrupted_deployment_and_leaves_no_drift() {
+    let mut world = World::deployed("old=1 port");
+    world.start("new=deaf port", RollbackScope::Service);
+    world.run_for(30);
+
+    let verdict = world.deploy("newer=stuck port");
+
+    assert!(verdict.ends_with("service old serves its port again"), "{verdict}");
+    assert_eq!((world.images().as_str(), world.running("old")), ("old=1", vec!["1"]));
+    assert_eq!(world.deploy("new=2 port"), "succeeded");
+    assert_eq!(stack_history(&world.view(), "shop").len(), 4);
+}
+
+#[test]
+fn an_optional_successor_gives_the_host_port_back() {
+    let mut world = World::deployed("old=1 global port; web=2");
+
+    let verdict = world.deploy("new=bad global port; web=2 wanted:new");
+
+    assert!(verdict.starts_with("failed service new"), "{verdict}");
+    assert_eq!(world.running("old"), ["1", "1"]);
+}
+
+#[test]
+fn a_service_does_not_return_to_data_that_its_successor_has_taken() {
+    let mut world = World::deployed("old=1 data port");
+
+    let verdict = world.deploy("new=bad data port");
+
+    assert!(verdict.starts_with("failed"), "{verdict}");
+    assert_eq!(world.images(), "new=bad");
 }

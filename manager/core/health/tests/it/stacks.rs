@@ -74,6 +74,7 @@ fn only_a_failed_deployment_is_a_problem() {
             failed_steps: Vec::new(),
             prune: [].into(),
             payload_baseline: Default::default(),
+            displaced: Vec::new(),
         };
         let stack = Stack {
             id: StackId::from_random(world.next_id()),

@@ -2,16 +2,20 @@
 //!
 //! The API rejects a spec whose published port is taken. A conflict still arises when an automatic
 //! rollback returns to a port that another service has taken since. The new tasks then stay pending
-//! until the port is free.
+//! until the port is free. Only the tasks of a [successor](super::awaited_ports) start without it.
 
-use super::addresses::{allocate_addresses, families_of, required_networks};
+use super::{
+    addresses::{allocate_addresses, families_of, required_networks},
+    awaited_ports::{describe_conflict, is_pruned_for, list_lacking_ports},
+};
 use crate::planning_pass::PlanningPass;
 use ipnet::IpNet;
+use std::sync::Arc;
 use swarm_specs::predicates::is_ingress_port;
-use swarm_state::State;
+use swarm_state::{Change, Object, State};
 use swarm_types::{
     Endpoint, EndpointMode, NetworkId, PortConfig, PortProtocol, PublishMode, ServiceId,
-    ServiceSpec, VirtualIp, validate::PortInUse,
+    ServiceSpec, VirtualIp,
 };
 
 /// Docker's range for ingress ports whose spec names no number.
@@ -66,18 +70,11 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
 
     // An automatic rollback drops a port that another service holds. The service gets the port back
     // when it is free.
-    for port in requested.iter().filter(|p| is_ingress_port(p) && p.published_port != 0) {
+    for port in list_lacking_ports(&service) {
         let port_key = (port.protocol, port.published_port);
-        let is_published = endpoint
-            .ports
-            .iter()
-            .any(|have| is_ingress_port(have) && (have.protocol, have.published_port) == port_key);
-        if is_published {
-            continue;
-        }
-
         match pass.state.port_holder(port_key.0, port_key.1).filter(|holder| *holder != id) {
-            Some(holder) => result = Err(port_conflict(pass.state, port, holder)),
+            Some(holder) if is_pruned_for(pass.state, holder, spec) => {}
+            Some(holder) => result = Err(describe_conflict(pass.state, port, holder).to_string()),
             None if pass.allocations.ports.insert(port_key) => endpoint.ports.push(port.clone()),
             None => {}
         }
@@ -138,11 +135,14 @@ pub(crate) fn drop_taken_ports(state: &State, id: ServiceId, endpoint: &mut Endp
     endpoint.ports.retain(|p| !is_ingress_port(p) || p.published_port == 0 || !is_taken(p));
 }
 
-/// Returns the same message as the API does for a port conflict.
-fn port_conflict(state: &State, port: &PortConfig, holder: ServiceId) -> String {
-    let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
-    PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }
-        .to_string()
+/// Lets each service that `changes` store wait for the ingress ports that another service holds.
+pub fn leave_taken_ports(state: &State, changes: &mut [Change]) {
+    for change in changes {
+        if let Change::Put { object: Object::Service(service), .. } = change {
+            let service = Arc::make_mut(service);
+            drop_taken_ports(state, service.id, &mut service.endpoint);
+        }
+    }
 }
 
 /// Returns the endpoint before allocation. The allocator adds the VIPs and the numbers of dynamic

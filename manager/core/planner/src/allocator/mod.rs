@@ -4,6 +4,7 @@
 //! second holder.
 
 pub(crate) mod addresses;
+pub mod awaited_ports;
 pub(crate) mod endpoints;
 pub(crate) mod lost_holders;
 pub(crate) mod networks;
@@ -11,4 +12,5 @@ pub(crate) mod reservations;
 pub(crate) mod slot_addresses;
 
 pub use addresses::FreeAddresses;
+pub use endpoints::leave_taken_ports;
 pub use networks::{CreateNetworkError, NetworkInUse, new_network, remove_network};

@@ -1,7 +1,8 @@
 //! Defines the progress of a deployment. It holds everything that a new leader needs to continue.
 
+use super::revision::RevisionService;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use swarm_types::{
     ServiceId, StackRevisionId, TaskId, Timestamp,
     deploy::{Outcome, PayloadVersions, ServicePhase},
@@ -31,6 +32,28 @@ pub struct StackDeployment {
     /// The versions that were current at the start. A version that another client has made current
     /// since then stays current.
     pub payload_baseline: PayloadVersions,
+    /// Empty in a rollback, and after the verdict.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<DisplacedService>,
+}
+
+/// A pruned service that was removed early, because its successor needs a port in host mode. It
+/// returns if that successor fails.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DisplacedService {
+    pub service: RevisionService,
+    /// The services that were created with one of its ports. Its return removes them.
+    pub added_successors: BTreeSet<String>,
+    pub phase: ReturnPhase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReturnPhase {
+    /// The deployment has not failed.
+    NotDue,
+    Due,
+    /// The service exists again, and the verdict waits for its tasks.
+    Begun,
 }
 
 /// The client with whose rights each step runs, in the form of the headers that name it.

@@ -4,7 +4,10 @@
 mod deployment;
 mod revision;
 
-pub use deployment::{DeploymentAuthor, DeploymentStep, ServiceBaseline, StackDeployment};
+pub use deployment::{
+    DeploymentAuthor, DeploymentStep, DisplacedService, ReturnPhase, ServiceBaseline,
+    StackDeployment,
+};
 pub use revision::{RevisionEntry, RevisionService, StackRevision};
 
 use imbl::OrdMap;

@@ -216,6 +216,7 @@ fn stack(name: &str, detail: u8) -> Stack {
         failed_steps: vec![],
         prune: BTreeMap::new(),
         payload_baseline: BTreeMap::new(),
+        displaced: Vec::new(),
     };
     Stack {
         id: Stack::id_of(name),
