@@ -13,6 +13,10 @@ use swarm_types::{
     is_request_label,
 };
 
+/// Explains a pause for which [`pauses_for_data`] holds.
+pub const PAUSE_FOR_DATA: &str =
+    "it does not roll back by itself, because the new version may have converted its data";
+
 /// Returns the action that applies to the current update or rollback of the service.
 ///
 /// The answer may change from a rollback to a pause during an update, when a task reports that it
@@ -31,6 +35,15 @@ pub fn failure_action(state: &State, service: &Service) -> FailureAction {
         && !ends_by_itself(state, service)
         && !has_previous_spec_failed(state, service);
     if should_roll_back { FailureAction::Rollback } else { FailureAction::Pause }
+}
+
+/// Whether the spec names no action, and the data of the service forbids the rollback of its update.
+#[must_use]
+pub fn pauses_for_data(state: &State, service: &Service) -> bool {
+    named_failure_action(service).is_none()
+        && !service.is_rolled_back()
+        && may_roll_back(service)
+        && has_lasting_data(state, service)
 }
 
 /// Whether a failure would roll the update back, although its spec names no action.

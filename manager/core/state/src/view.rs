@@ -23,7 +23,10 @@ impl Service {
             spec: (*self.current.spec).clone(),
             previous_spec: self.previous.as_ref().map(|p| (*p.spec).clone()),
             endpoint: if has_endpoint { self.endpoint.clone() } else { api::Endpoint::default() },
-            update_status: self.update.clone(),
+            update_status: self
+                .update
+                .clone()
+                .map(|update| api::UpdateStatus { rollback_reason: String::new(), ..update }),
             service_status: None,
             job_status: self.job,
             updated_by: self.updated_by.clone(),

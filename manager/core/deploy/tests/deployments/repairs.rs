@@ -85,3 +85,32 @@ fn a_canary_that_a_client_has_rejected_is_no_problem_of_its_service() {
     let problems = world.problems(&world.view());
     assert!(problems.iter().all(|problem| problem.check == "deployment"), "{problems:?}");
 }
+
+#[test]
+fn a_completed_rollback_keeps_its_cause() {
+    for (image, cause) in [("deaf", "listens on 80, not on 81"), ("stuck", "did not run within")] {
+        let mut world = World::deployed("web=1");
+        world.update(&format!("web={image}"));
+
+        world.run_for(700);
+
+        let web = world.state.service_named("web").expect("the service exists");
+        assert_eq!(web.update.as_ref().expect("an update").message, "rollback completed");
+        let problems = world.problems(&world.view());
+        assert!(problems[0].cause.contains(cause), "{problems:?}");
+    }
+}
+
+#[test]
+fn a_pause_for_data_says_why_nothing_rolls_back() {
+    for (words, is_for_data) in [("data", true), ("data pauses", false), ("pauses", false)] {
+        let mut world = World::deployed(&format!("db=1 {words}"));
+
+        let verdict = world.deploy(&format!("db=unhealthy {words}"));
+
+        assert_eq!(verdict.contains("converted its data"), is_for_data, "{verdict}");
+        let problems = world.problems(&world.view());
+        let of_tasks = problems.iter().find(|problem| problem.check == "tasks").expect("a problem");
+        assert_eq!(of_tasks.cause.contains("converted its data"), is_for_data, "{of_tasks:?}");
+    }
+}

@@ -8,12 +8,13 @@ use crate::{
     Health, Observations, Problem, Reason, ServiceTally, has_container, health_output,
     last_step::find_last_step,
     node_name,
-    reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence},
+    reasons::{CHANGE_CONSTRAINTS, to_redacted_sentence, to_sentence},
     repair::Remedy,
     slots::{Fault, FaultKind},
 };
 use std::time::Duration;
 use swarm_data::volumes::volume_uses;
+use swarm_planner::failure_policy::{PAUSE_FOR_DATA, pauses_for_data};
 use swarm_specs::predicates::{ended_by_itself, is_unschedulable, last_end};
 use swarm_state::{Service, State, Task};
 use swarm_types::{
@@ -41,7 +42,7 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
         (None, None) => None,
     };
     let of_update = describe_update(inputs, service);
-    match (of_tasks, of_update) {
+    let problem = match (of_tasks, of_update) {
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
             Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
         }
@@ -50,7 +51,21 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
         (Some(tasks), None) => Some(tasks),
         (None, None) if lacks_node => Some(describe_missing_node(inputs, service, tally)),
         (None, None) => None,
+    };
+    Some(explain_pause(&inputs.view.state, service, problem?))
+}
+
+/// The action may be a rollback, so the operator must learn why the cluster has not dared it.
+fn explain_pause(state: &State, service: &Service, problem: Problem) -> Problem {
+    if !service.is_paused() || !pauses_for_data(state, service) {
+        return problem;
     }
+
+    // The cause may quote the status of the update.
+    if problem.cause.contains(PAUSE_FOR_DATA) {
+        return problem;
+    }
+    Problem { cause: format!("{} {}", problem.cause, to_sentence(PAUSE_FOR_DATA)), ..problem }
 }
 
 fn describe_fault(
@@ -247,10 +262,13 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         Some(task) => {
             Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view)
         }
-        None if update.state == UpdateState::RollbackCompleted => {
+        None if !update.rollback_reason.is_empty() => {
+            describe_status(inputs, &update.rollback_reason)
+        }
+        None if update.state == UpdateState::RollbackCompleted && !update.is_canary_rollback => {
             "A new task failed, or did not start in time.".to_owned()
         }
-        None => to_redacted_sentence(inputs.view, &update.message),
+        None => describe_status(inputs, &update.message),
     };
 
     let since = update.started_at.unwrap_or(service.updated_at);
@@ -268,6 +286,12 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         )
     };
     Some(offer_rollback(problem, RollbackOffer::of_service(inputs, service)))
+}
+
+/// The title of the problem already says that the update was rolled back.
+fn describe_status(inputs: &Observations<'_>, message: &str) -> String {
+    let reason = message.strip_prefix("update rolled back because ").unwrap_or(message);
+    to_redacted_sentence(inputs.view, reason)
 }
 
 /// Whether the leader has recently rolled the service back by itself, and no client has reacted.

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
-    failure_policy::{failure_action, named_failure_action},
+    failure_policy::{PAUSE_FOR_DATA, failure_action, named_failure_action, pauses_for_data},
     orchestrator::{
         causes::outdated::remaining_work,
         eligibility::is_excluded,
@@ -172,13 +172,19 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &Failur
     let state = pass.planning.state;
     let FailureReason { task: failed_task, text: reason } = reason;
     let action = failure_action(state, &pass.service());
+    let protects_data = pauses_for_data(state, &pass.service());
 
     pass.edit_service(|service| {
         service.rollout = None;
         let rolling_back = is_rolling_back(service);
         let should_roll_back = action == FailureAction::Rollback && !rolling_back;
-        let obstacle =
-            if should_roll_back { rollback_obstacle(state, admission, service) } else { None };
+        let obstacle = if should_roll_back {
+            rollback_obstacle(state, admission, service)
+        } else if protects_data {
+            Some(PAUSE_FOR_DATA.to_owned())
+        } else {
+            None
+        };
         let previous =
             if should_roll_back && obstacle.is_none() { service.previous.take() } else { None };
 
@@ -292,8 +298,13 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
 
 fn set_status(service: &mut Service, state: UpdateState, message: String, now: Timestamp) {
     let status = service.update.get_or_insert_with(UpdateStatus::default);
+    let former_message = std::mem::replace(&mut status.message, message);
+
+    // Docker's text for the end of a rollback has no cause, and a stopped task does not say that it
+    // was late or lacked a port.
+    status.rollback_reason =
+        if state == UpdateState::RollbackCompleted { former_message } else { String::new() };
     status.state = state;
-    status.message = message;
     status.failed_task = None;
     status.is_canary_rollback = false;
 
