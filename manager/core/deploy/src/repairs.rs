@@ -1,7 +1,7 @@
 //! Tells the rules of `manager/core/health` which rollback could repair a problem.
 
 use crate::{
-    history::{is_deployed, plan_rollback},
+    history::{choose_target_without, is_deployed, plan_rollback, visible_stack},
     service_history::choose_service_rollback,
 };
 use swarm_access::{Admission, View};
@@ -19,11 +19,7 @@ pub struct DefaultRollbacks;
 
 impl RollbackTargets for DefaultRollbacks {
     fn of_stack(&self, view: &View, stack: &str) -> Option<u64> {
-        let (number, revision) = plan_rollback(view, stack, None).ok()?;
-
-        let mut changed =
-            revision.services.iter().filter(|service| !is_deployed(&view.state, service));
-        if changed.any(|service| exceeds_grants(view, &service.spec)) { None } else { Some(number) }
+        find_admitted_target(view, stack, None)
     }
 
     fn of_service(&self, view: &View, service: &Service) -> Option<ServiceRollback> {
@@ -43,6 +39,19 @@ impl RollbackTargets for DefaultRollbacks {
 
         if may_repair && !exceeds_grants(view, &stored.spec) { Some(rollback) } else { None }
     }
+
+    fn after_failed_rollback(&self, view: &View, stack: &str, broken: &[&str]) -> Option<u64> {
+        let entry = choose_target_without(&view.state, visible_stack(view, stack)?, broken)?;
+        find_admitted_target(view, stack, Some(entry.api.number))
+    }
+}
+
+/// Returns the revision that the rollback restores, unless the manager would refuse it.
+fn find_admitted_target(view: &View, stack: &str, to: Option<u64>) -> Option<u64> {
+    let (number, revision) = plan_rollback(view, stack, to).ok()?;
+
+    let mut changed = revision.services.iter().filter(|service| !is_deployed(&view.state, service));
+    if changed.any(|service| exceeds_grants(view, &service.spec)) { None } else { Some(number) }
 }
 
 /// Whether a deployer may not restore the spec, such as one to which an admin has added a bind.

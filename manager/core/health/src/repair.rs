@@ -60,6 +60,9 @@ pub(crate) struct Remedy {
 pub trait RollbackTargets {
     fn of_stack(&self, view: &View, stack: &str) -> Option<u64>;
     fn of_service(&self, view: &View, service: &Service) -> Option<ServiceRollback>;
+    /// Returns the revision that a client can name after a rollback has left `broken` services. It
+    /// has succeeded with other specs for them, and no rollback has left it.
+    fn after_failed_rollback(&self, view: &View, stack: &str, broken: &[&str]) -> Option<u64>;
 }
 
 impl Repair {

@@ -21,6 +21,7 @@ pub use queries::{
     stack_source,
 };
 pub(crate) use recording::History;
+pub(crate) use stack_target::choose_target_without;
 
 use std::sync::Arc;
 use swarm_access::View;

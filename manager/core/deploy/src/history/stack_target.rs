@@ -2,7 +2,9 @@
 
 use super::{
     History,
-    contents::{capture_service, current_payload_versions, is_same_revision, with_rotations},
+    contents::{
+        capture_service, current_payload_versions, is_deployed, is_same_revision, with_rotations,
+    },
     left::{has_left_spec, left_revisions},
     revision_of, stack_services,
 };
@@ -20,12 +22,6 @@ pub(super) fn choose_stack_target<'a>(
     stack: &'a Stack,
 ) -> Option<&'a RevisionEntry> {
     let newest = stack.revisions.last()?;
-    let left = left_revisions(stack.revisions.iter().rev().map(|entry| &entry.api));
-    let is_left = |entry: &RevisionEntry| {
-        let services = &revision_of(state, entry.id).services;
-        left.contains(&entry.api.number)
-            || services.iter().any(|service| is_left_by_service(state, service))
-    };
 
     if let Some(number) = newest.api.restores {
         // The history may have dropped the target. The rollback has the same specs.
@@ -33,7 +29,7 @@ pub(super) fn choose_stack_target<'a>(
             stack.revisions.iter().find(|entry| entry.api.number == number).unwrap_or(newest);
         // A client may have named a revision that has never worked.
         let has_worked = has_succeeded(target) || has_succeeded(newest);
-        if has_worked && !is_left(target) {
+        if has_worked && !is_left(state, stack, target) {
             return Some(target);
         }
     }
@@ -42,7 +38,33 @@ pub(super) fn choose_stack_target<'a>(
     let differs = |entry: &RevisionEntry| {
         live.as_ref().is_none_or(|live| !is_same_revision(live, &restorable(state, entry)))
     };
-    stack.revisions.iter().rfind(|entry| has_succeeded(entry) && differs(entry) && !is_left(entry))
+    stack
+        .revisions
+        .iter()
+        .rfind(|entry| has_succeeded(entry) && differs(entry) && !is_left(state, stack, entry))
+}
+
+/// Returns the last good revision that has the current spec of none of the `broken` services.
+pub(crate) fn choose_target_without<'a>(
+    state: &State,
+    stack: &'a Stack,
+    broken: &[&str],
+) -> Option<&'a RevisionEntry> {
+    stack.revisions.iter().rfind(|entry| {
+        let revision = restorable(state, entry);
+        let mut specs = broken.iter().filter_map(|name| revision.service(name));
+        let has_broken_spec = specs.any(|service| is_deployed(state, service));
+
+        has_succeeded(entry) && !has_broken_spec && !is_left(state, stack, entry)
+    })
+}
+
+fn is_left(state: &State, stack: &Stack, entry: &RevisionEntry) -> bool {
+    let left = left_revisions(stack.revisions.iter().rev().map(|other| &other.api));
+    let services = &revision_of(state, entry.id).services;
+
+    left.contains(&entry.api.number)
+        || services.iter().any(|service| is_left_by_service(state, service))
 }
 
 fn has_succeeded(entry: &RevisionEntry) -> bool {

@@ -114,3 +114,60 @@ fn a_pause_for_data_says_why_nothing_rolls_back() {
         assert_eq!(of_tasks.cause.contains("converted its data"), is_for_data, "{of_tasks:?}");
     }
 }
+
+/// Each file has succeeded, and the image `bad` has stopped working since.
+fn with_decayed_image(files: &[&str]) -> World {
+    let mut world = World::new();
+    world.is_cured = true;
+    for file in files {
+        assert_eq!(world.deploy(file), "succeeded");
+    }
+
+    world.run_for(30);
+    world.is_cured = false;
+    world
+}
+
+/// Returns the different commands of the problems.
+fn commands(world: &World) -> Vec<String> {
+    let problems = world.problems(&world.view()).into_iter();
+    let mut commands = Vec::from_iter(problems.map(|problem| problem.command));
+    commands.dedup();
+    commands
+}
+
+#[test]
+fn a_failed_rollback_is_advised_again_only_once_its_target_works() {
+    for (files, command) in [
+        (&["web=1", "web=bad", "web=3"][..], "swarm stack rollback --to 1 shop"),
+        (&["web=bad", "web=3"], "swarm stack deploy -c FILE shop"),
+        (&["db=1; web=bad", "db=2; web=bad", "db=2; web=3"], "swarm stack deploy -c FILE shop"),
+    ] {
+        let mut world = with_decayed_image(files);
+
+        world.roll_back();
+        assert!(world.finish().starts_with("failed"));
+        world.run_for(30);
+        assert_eq!(commands(&world), [command], "{files:?}");
+
+        world.is_cured = true;
+        world.run_for(600);
+        assert_eq!(commands(&world), ["swarm stack rollback shop"], "{files:?}");
+    }
+}
+
+#[test]
+fn a_paused_rollback_of_a_service_is_advised_only_once_it_can_resume() {
+    let mut world = with_decayed_image(&["web=bad", "web=2"]);
+
+    world.roll_back_service("web");
+    let while_crashing = commands(&world);
+    assert!(
+        matches!(&while_crashing[..], [only] if !only.contains("rollback")),
+        "{while_crashing:?}"
+    );
+
+    world.is_cured = true;
+    world.run_for(600);
+    assert_eq!(commands(&world), ["swarm service rollback web"]);
+}

@@ -34,7 +34,7 @@ fn describe_failure(inputs: &Observations<'_>, stack: &Stack) -> Option<Problem>
     };
 
     if !lacks_only_prune(stack) {
-        return Some(offer_rollback(problem, RollbackOffer::of_stack(inputs, name)));
+        return Some(offer_rollback(problem, RollbackOffer::of_stack(inputs, stack)));
     }
 
     let (left, _) =

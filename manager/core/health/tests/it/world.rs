@@ -194,6 +194,10 @@ impl RollbackTargets for NoHistory {
     fn of_service(&self, _: &View, _: &Service) -> Option<ServiceRollback> {
         None
     }
+
+    fn after_failed_rollback(&self, _: &View, _: &str, _: &[&str]) -> Option<u64> {
+        None
+    }
 }
 
 pub(crate) fn container_of(spec: &mut ServiceSpec) -> &mut ContainerSpec {
