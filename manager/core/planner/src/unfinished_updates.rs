@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - A spec whose update has paused never becomes the target of a rollback.
-//! - A spec that would still be rolled back becomes that target only once a task has proved it.
+//! - A spec that would still be rolled back, or whose task does not listen, becomes that target only
+//!   once a task has proved it.
 //! - A write that changes no task neither restarts a running update nor changes the tasks of its
 //!   rollback.
 //! - A rollback that the spec has not asked for undoes no later scaling.
@@ -117,17 +118,23 @@ impl TaskEffect {
     }
 }
 
-/// Whether a failure would still roll the update back, and none of its tasks has served for the
-/// monitor period. Two bad specs in a row would otherwise end at the first of them.
+/// Whether none of the update's tasks has served for the monitor period, while a failure would still
+/// roll it back or a task does not listen. Two bad specs in a row would otherwise end at the first of
+/// them.
 fn is_unproven(state: &State, service: &Service, now: Timestamp) -> bool {
-    if pending_rollback(state, service).is_none() {
+    let new_tasks = || {
+        let tasks = state.tasks_of_service(service.id);
+        tasks.filter(|task| is_live(task) && has_current_spec(state, task))
+    };
+
+    // A missing port pauses an update only at its timeout.
+    let lacks_port = new_tasks().any(|task| task.awaits_port());
+    if pending_rollback(state, service).is_none() && !lacks_port {
         return false;
     }
 
     let monitor = UpdateSettings::of(service).monitor;
-    let has_proof = state
-        .tasks_of_service(service.id)
-        .filter(|task| is_live(task) && has_current_spec(state, task))
+    let has_proof = new_tasks()
         .filter_map(|task| task.available_since())
         .any(|since| now.since(since) >= monitor);
     !has_proof

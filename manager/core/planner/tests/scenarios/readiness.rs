@@ -147,3 +147,17 @@ fn the_successor_of_a_worker_that_has_closed_its_port_needs_none() {
 
     assert!(!needs_port);
 }
+
+#[test]
+fn a_spec_whose_task_does_not_listen_is_no_target_of_a_rollback() {
+    let mut world = service(1, UpdateOrder::StopFirst, FailureAction::Pause);
+    let working = world.get("web").current.template;
+    start_successor(&mut world, "web.1");
+    report(&mut world, "web.1", miss_port);
+    world.settle_for(30);
+
+    world.image("web", "image:next");
+
+    let previous = world.get("web").previous.as_ref().expect("an update keeps one");
+    assert_eq!(previous.template, working);
+}
