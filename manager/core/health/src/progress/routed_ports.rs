@@ -1,14 +1,17 @@
-//! Detects that a running task has yet to be judged by a new route.
+//! Detects that a running task has yet to be judged by a new route, and that a route leads to a closed
+//! port of another service.
 //!
 //! For example, `web` listens on 80, and a label adds a route to 81. That replaces no task, so `web`
 //! seems ready until its agent has read the sockets again.
 
-use super::Observation;
+use super::{Observation, Trouble};
+use crate::Reason;
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_access::View;
 use swarm_routing::Route;
-use swarm_specs::{defaults::UPDATE_MONITOR, port_rule};
+use swarm_specs::{defaults::UPDATE_MONITOR, port_rule, predicates::is_desired};
 use swarm_state::{Service, State, Task};
-use swarm_types::{ServiceId, Timestamp};
+use swarm_types::{ServiceId, Timestamp, deploy::ProgressCause};
 
 impl Observation<'_> {
     /// Returns the time until which an agent may still report a missing port. The wait has an end,
@@ -30,6 +33,38 @@ impl Observation<'_> {
         });
         if is_awaited { Some(until) } else { None }
     }
+
+    /// Finds another service whose tasks lack a port to which this one routes. One that the client
+    /// may not see does not count.
+    pub(super) fn find_closed_backend(&self, view: &View, now: Timestamp) -> Option<Trouble> {
+        let state = &view.state;
+        for (id, ports) in list_routed_ports(state, self.service) {
+            let Some(backend) = state.service(id) else { continue };
+            if id == self.service.id || !view.shows_service(backend) {
+                continue;
+            }
+
+            // During an update of the backend its old tasks serve the route.
+            if state.tasks_of_service(id).any(|task| task.is_available()) {
+                continue;
+            }
+
+            let mut tasks = state.tasks_of_service(id);
+            if let Some(task) = tasks.find(|task| awaits_routed_port(task, &ports)) {
+                let Reason { text, advice } = Reason::of(state, task, now);
+                let text = format!("a route leads to {}, and {text}", backend.current.spec.name);
+                let reason = Reason { text, advice };
+                return Some(Trouble { cause: ProgressCause::NotListening, reason, task: None });
+            }
+        }
+
+        None
+    }
+}
+
+fn awaits_routed_port(task: &Task, routed: &BTreeSet<u16>) -> bool {
+    let Some(listening) = task.status.awaited_ports() else { return false };
+    is_desired(task) && !listening.missing.routed.is_disjoint(routed)
 }
 
 /// Returns the ports to which the routes of `service` lead, by the service that serves them.
@@ -74,9 +109,12 @@ fn may_lack_port(state: &State, task: &Task, routed: &BTreeSet<u16>) -> bool {
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use swarm_access::Principal;
     use swarm_planner::commands::new_service;
     use swarm_state::{Batch, Change, Cluster, Object};
-    use swarm_types::{Actor, ClusterId, NodeId, ROUTE_LABEL, ServiceSpec, TaskId, TaskState};
+    use swarm_types::{
+        Actor, ClusterId, NodeId, ROUTE_LABEL, ServiceSpec, TaskId, TaskState, readiness::PortRule,
+    };
 
     fn apply(state: &mut State, by: Actor, changes: Vec<Change>) {
         let outcome = state.apply(state.applied() + 1, vec![Batch { by, guards: vec![], changes }]);
@@ -97,33 +135,55 @@ mod tests {
         Arc::clone(state.service(id).expect("it is stored"))
     }
 
+    /// Returns a service with a route to the port 90 of another one, whose task listens on `open`.
+    /// Its agent has judged it by the port `routed`.
+    fn route_to_other_service(routed: u16, open: u16) -> (State, Arc<Service>) {
+        let now = Timestamp::default();
+        let mut state = State::default();
+        let mut swarm = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now);
+        swarm.spec.proxy.get_or_insert_default().enabled = true;
+        let cluster = Object::Cluster(Arc::new(Cluster::new(swarm, String::new())));
+        let node_id = NodeId::from_random([1; 16]);
+        let node = Object::Node(Arc::new(swarm_fixtures::ready_node(node_id, "n1", now)));
+        apply(&mut state, Actor::Operator, vec![Change::create(cluster), Change::create(node)]);
+
+        let api = add_service(&mut state, 1, &[("services.api.loadbalancer.server.port", "90")]);
+        let id = TaskId::from_random([1; 16]);
+        let mut task = swarm_fixtures::task(id, api.current.template, now);
+        (task.service_id, task.slot, task.node_id) = (Some(api.id), 1, Some(node_id));
+        task.status.state = TaskState::Running;
+        let rule = PortRule { routed: [routed].into(), ..PortRule::default() };
+        task.status.listening = Some(Box::new(rule.judge(&[([0; 4], open).into()].into())));
+        apply(&mut state, Actor::Planner, vec![Change::create(Object::Task(Arc::new(task)))]);
+
+        let router = [("routers.a.rule", "Host(`a.example.com`)"), ("routers.a.service", "api")];
+        let front = add_service(&mut state, 2, &router);
+        (state, front)
+    }
+
     #[test]
     fn a_route_to_another_service_awaits_the_report_of_its_tasks() {
         let now = Timestamp::default();
         for (open, is_awaited) in [(80, true), (90, false)] {
-            let mut state = State::default();
-            let mut swarm = swarm_fixtures::swarm(ClusterId::from_random([1; 16]), now);
-            swarm.spec.proxy.get_or_insert_default().enabled = true;
-            let cluster = Object::Cluster(Arc::new(Cluster::new(swarm, String::new())));
-            let node_id = NodeId::from_random([1; 16]);
-            let node = Object::Node(Arc::new(swarm_fixtures::ready_node(node_id, "n1", now)));
-            apply(&mut state, Actor::Operator, vec![Change::create(cluster), Change::create(node)]);
+            let (state, front) = route_to_other_service(open, open);
 
-            let api =
-                add_service(&mut state, 1, &[("services.api.loadbalancer.server.port", "90")]);
-            let id = TaskId::from_random([1; 16]);
-            let mut task = swarm_fixtures::task(id, api.current.template, now);
-            (task.service_id, task.slot, task.node_id) = (Some(api.id), 1, Some(node_id));
-            task.status.state = TaskState::Running;
-            task.status = swarm_fixtures::listening(open, open, task.status.clone());
-            apply(&mut state, Actor::Planner, vec![Change::create(Object::Task(Arc::new(task)))]);
-
-            let router =
-                [("routers.a.rule", "Host(`a.example.com`)"), ("routers.a.service", "api")];
-            let front = add_service(&mut state, 2, &router);
             let until = Observation::of(&state, &front, now).awaits_port_report_until(&state, now);
 
             assert_eq!(until.is_some(), is_awaited, "{open}");
+        }
+    }
+
+    #[test]
+    fn a_closed_port_of_another_service_is_a_trouble_of_the_route() {
+        let now = Timestamp::default();
+        let closed = "a route leads to s1, and the task listens on 80, not on 90";
+        for (routed, open, expected) in [(90, 80, Some(closed)), (90, 90, None), (80, 90, None)] {
+            let (state, front) = route_to_other_service(routed, open);
+            let view = View { state, principal: Principal::local() };
+
+            let trouble = Observation::of(&view.state, &front, now).find_closed_backend(&view, now);
+
+            assert_eq!(trouble.map(|trouble| trouble.reason.text).as_deref(), expected);
         }
     }
 }

@@ -271,6 +271,13 @@ impl ServiceJudge<'_> {
             return if is_late { Verdict::Failed(trouble) } else { Verdict::Pending(trouble) };
         }
 
+        if self.judges_update()
+            && let Some(trouble) = observed.find_closed_backend(self.view, now)
+        {
+            let is_late = now >= self.find_last_deadline();
+            return if is_late { Verdict::Failed(trouble) } else { Verdict::Pending(trouble) };
+        }
+
         match observed.find_taken_port(self.state()) {
             Some(trouble) if self.judges_update() => Verdict::Failed(trouble),
             _ => Verdict::Done,
