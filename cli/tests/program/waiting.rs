@@ -102,6 +102,11 @@ fn a_failure_has_its_repair_and_the_report_on_its_task() {
             "a task ended. Force an update.\nweb.1 on h1: orphaned\n".to_owned(),
         ),
         (
+            task(11, "running", "running"),
+            verdict("failed", "unhealthy", "a task stays unhealthy"),
+            "a task stays unhealthy\nweb.1 on h1: running\n".to_owned(),
+        ),
+        (
             task_without_port(),
             with_repair("Correct the port.", verdict("failed", "not listening", "81 is closed")),
             "81 is closed. Correct the port.\nweb.1 on h1: listens on 80, not on 81\n".to_owned(),
@@ -167,9 +172,12 @@ fn the_report_on_a_sidecar_has_the_name_of_the_sidecar() {
 
 #[test]
 fn an_open_verdict_reports_a_crash_but_no_missing_port() {
-    for (troubled, cause, reports) in
-        [(crashed_task(), "crashing", 1), (task_without_port(), "not listening", 0)]
-    {
+    for (troubled, cause, reports) in [
+        (crashed_task(), "crashing", 1),
+        (task_without_port(), "not listening", 0),
+        // The task has opened its port after the verdict.
+        (task(11, "running", "running"), "not listening", 0),
+    ] {
         let open = blame(&troubled, verdict("updating", cause, "the reason"));
         let mut cluster = ScriptedCluster::with_verdicts(&[open.clone(), open, success("done")]);
         cluster.listings = vec![vec![troubled]];

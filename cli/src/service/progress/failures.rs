@@ -3,7 +3,7 @@
 use crate::cli::Cli;
 use crate::service::logs::read_tail;
 use std::time::Duration;
-use swarm_types::{Node, Task, TaskState};
+use swarm_types::{Availability, Node, NodeState, Task, TaskState};
 
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,8 +23,7 @@ pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) 
         String::new()
     };
 
-    let hostname = node.as_ref().map(|node| node.description.hostname.as_str());
-    describe_failure(service, task, hostname, &log)
+    describe_failure(service, task, node.as_ref(), &log)
 }
 
 /// The wait needs running tasks, except for a job.
@@ -41,7 +40,7 @@ pub(super) fn has_failed(task: &Task) -> bool {
 }
 
 /// Returns a line such as `web.1 on h1: exit 3`, followed by the indented `log`.
-fn describe_failure(service: &str, task: &Task, hostname: Option<&str>, log: &str) -> String {
+fn describe_failure(service: &str, task: &Task, node: Option<&Node>, log: &str) -> String {
     // After a restart in place the task may run again, or a rollback may have stopped it.
     let crash = if has_failed(task) || task.status.is_failing_check() || task.status.awaits_port() {
         None
@@ -55,7 +54,10 @@ fn describe_failure(service: &str, task: &Task, hostname: Option<&str>, log: &st
             "exit 0; a program that ends by itself needs --mode replicated-job".to_owned()
         }
         (_, "") if let Some(listening) = status.awaited_ports() => listening.to_string(),
-        (state, "") if !state.is_terminal() => "its node is down or drained".to_owned(),
+        (state, "") if !state.is_terminal() && node.is_some_and(is_down_or_drained) => {
+            "its node is down or drained".to_owned()
+        }
+        (TaskState::Shutdown, "") => "stopped by the cluster".to_owned(),
         (state, "") => state.to_string(),
         _ => shorten_exit(status),
     };
@@ -63,8 +65,12 @@ fn describe_failure(service: &str, task: &Task, hostname: Option<&str>, log: &st
         if task.explanation.is_empty() { cause } else { format!("{cause}. {}", task.explanation) };
 
     let slot = if task.slot == 0 { String::new() } else { format!(".{}", task.slot) };
-    let node = hostname.map(|hostname| format!(" on {hostname}")).unwrap_or_default();
+    let node = node.map(|node| format!(" on {}", node.description.hostname)).unwrap_or_default();
     log.lines().fold(format!("{service}{slot}{node}: {cause}"), |text, line| text + "\n  | " + line)
+}
+
+fn is_down_or_drained(node: &Node) -> bool {
+    node.status.state != NodeState::Ready || node.spec.availability == Availability::Drain
 }
 
 /// Returns the error with "exit 3" in place of Docker's "task: non-zero exit (3)".

@@ -232,8 +232,11 @@ impl<'a> ServiceWait<'a> {
             return Ok(());
         };
 
-        // The progress already says so, and the program may still open its port.
-        if task.status.awaits_port() && progress.phase != ServicePhase::Failed {
+        // The progress already says so, and the program may still open its port. It may even have
+        // done so since the verdict.
+        let lacks_port =
+            task.status.awaits_port() || progress.cause == Some(ProgressCause::NotListening);
+        if lacks_port && progress.phase != ServicePhase::Failed {
             return Ok(());
         }
 
