@@ -14,6 +14,9 @@ pub struct TaskLifecycle {
     /// no manager can announce that.
     #[serde(skip_serializing_if = "swarm_types::is_default")]
     pub is_between_runs: bool,
+    /// The task does not listen yet. It is in service only while no sibling is ready.
+    #[serde(skip_serializing_if = "swarm_types::is_default")]
+    pub awaits_port: bool,
     /// Set for each task of a service with `swarm.primary`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberStanding>,

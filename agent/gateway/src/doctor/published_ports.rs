@@ -30,8 +30,10 @@ pub(super) async fn check_published_ports(
 ) -> Vec<Finding> {
     let mut ports = BTreeMap::new();
     for table in view.tables.values().filter(|table| table.network.ingress) {
+        // The managers report a task that does not listen, and each node would repeat that twice.
         let backends = table.endpoints.values().filter(|endpoint| {
             endpoint.in_service
+                && !endpoint.lifecycle.awaits_port
                 && endpoint.addresses.iter().any(|address| address.is_ipv4() == own.is_ipv4())
         });
         for service in backends.filter_map(|endpoint| table.services.get(&endpoint.service?)) {

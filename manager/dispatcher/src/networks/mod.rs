@@ -393,7 +393,7 @@ fn own_lifecycle(task: &Task) -> TaskLifecycle {
     let restarts = task.status.restarts.as_ref().map_or(0, |restarts| restarts.count);
     let is_down = task.status.has_exited() || task.status.is_restarting();
     let is_between_runs = is_down && task.effective_desired_state().is_desired();
-    TaskLifecycle { fate, restarts, is_between_runs, member: None }
+    TaskLifecycle { fate, restarts, is_between_runs, awaits_port: task.awaits_port(), member: None }
 }
 
 fn is_endpoint(task: &Task) -> bool {

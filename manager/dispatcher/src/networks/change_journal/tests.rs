@@ -239,6 +239,10 @@ fn start_routed_pair() -> impl FnMut(usize, StatusChange) -> [bool; 2] {
 
         let view = &agent.view.networks;
         assert_eq!(*view, expected_view(&world, 0));
+        let changed = &view.tables[&network(0)].endpoints[&ids[index]];
+        let status = &world.state.task(ids[index]).expect("a task").status;
+        assert_eq!(changed.lifecycle.awaits_port, status.awaits_port());
+
         let balanced = ids.map(|id| view.tables[&network(0)].endpoints[&id].in_service);
         assert_eq!(ids.map(|id| view.proxy.tasks[&id].readiness == Readiness::InService), balanced);
         balanced
