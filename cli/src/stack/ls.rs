@@ -67,6 +67,7 @@ async fn count_services(cli: &Cli) -> CliResult<Vec<StackStatus>> {
             backups: None,
             policy: None,
             compose: false,
+            file_note: String::new(),
         })
         .collect())
 }

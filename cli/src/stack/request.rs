@@ -8,7 +8,9 @@ use crate::cli::Cli;
 use crate::command_line::BooleanFlag as _;
 use crate::error::{CliError, CliResult};
 use std::collections::BTreeMap;
+use swarm_client::paths;
 use swarm_compose::SecretSource;
+use swarm_types::access::StackStatus;
 use swarm_types::deploy::{BUILT_LABEL, DeployRequest, StackSpec};
 
 #[derive(clap::Args, Debug)]
@@ -49,6 +51,10 @@ impl RequestFlags {
     ) -> CliResult<PreparedRequest> {
         let requested_mode = self.requested_mode()?;
         let (mut stack, source) = self.files.load_stack(name, |access| access.options, cli).await?;
+        let file_note = stack.dialect_note.take().unwrap_or_default();
+        if is_announced(&file_note, name, cli).await? {
+            stack.warnings.retain(|warning| *warning != file_note);
+        }
         held.hold(std::mem::take(&mut stack.warnings));
         if let Some(project) = &mut stack.spec.project {
             super::project_files::read_project_files(project)?;
@@ -90,6 +96,7 @@ impl RequestFlags {
             prune: self.prune.unwrap_or_default(),
             registry_auth: credentials.into_headers(),
             source,
+            file_note,
             ..DeployRequest::default()
         };
         Ok(PreparedRequest { request, secret_sources: stack.secret_sources })
@@ -122,4 +129,14 @@ impl RequestFlags {
             || self.pull.is_some()
             || self.resolve_image.is_some()
     }
+}
+
+/// Whether the last deployment of the stack has printed the same note.
+async fn is_announced(note: &str, stack: &str, cli: &Cli) -> CliResult<bool> {
+    if note.is_empty() {
+        return Ok(false);
+    }
+
+    let deployed = cli.api.find::<StackStatus>(&paths::inspect_stack(stack)).await?;
+    Ok(deployed.is_some_and(|status| status.file_note == note))
 }

@@ -514,3 +514,31 @@ fn the_warnings_of_the_file_follow_the_notes() {
         assert!(positions[0].is_some() && positions.is_sorted(), "{error}");
     }
 }
+
+#[test]
+fn the_note_on_compose_returns_only_when_it_changes() {
+    const NOTE: &str = "Reading the file as `docker stack` does. With --compose, these would \
+                        differ: container_name";
+    let dir = tempfile::tempdir().expect("the temp directory is writable");
+    let path = file(&dir, "services: {web: {image: web:1, container_name: web}}");
+
+    for (known, is_printed) in [("", true), ("another note", true), (NOTE, false)] {
+        let daemon = FakeDaemon::new(move |request: &Request| {
+            let response = match request.route.as_str() {
+                "GET /swarm/stacks/s" => {
+                    json!({"Name": "s", "Services": 1, "Usage": {}, "FileNote": known})
+                }
+                "GET /services" => json!([]),
+                _ => json!({}),
+            };
+            Some((200, response.to_string()))
+        });
+
+        for command in ["plan", "deploy -d"] {
+            let run = daemon.run(&format!("stack {command} --resolve-image never -c {path} s"));
+
+            assert_eq!(run.err.contains(NOTE), is_printed, "{run:?}");
+            assert_eq!(last_body(&daemon)["FileNote"], NOTE);
+        }
+    }
+}

@@ -46,6 +46,8 @@ pub struct Stack {
     pub builds: BTreeMap<String, ServiceBuild>,
     /// Warnings about options that have no effect.
     pub warnings: Vec<String>,
+    /// The one of the warnings that says what `--compose` would change.
+    pub dialect_note: Option<String>,
     /// Whether the text of the files holds the value of a secret. It must then not be stored.
     pub has_inline_secret: bool,
     host_address_ports: Vec<HostAddressPorts>,
@@ -158,6 +160,8 @@ impl Project {
             host_address_ports: HostAddressPorts::for_stack(&context)?,
             builds: build::for_stack(&context)?,
             warnings: unsupported::warnings(&context)?,
+            // All conversions above add to it.
+            dialect_note: context.project.dialect_differences.warning(),
         })
     }
 

@@ -255,6 +255,9 @@ pub struct StackStatus {
     /// Whether the last deployment had `--compose`. The next one then has it by default.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compose: bool,
+    /// The `FileNote` of the last deployment.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub file_note: String,
 }
 
 /// The body of `POST /swarm/stacks/{id}/check`: the objects of a stack file. Services refer to the

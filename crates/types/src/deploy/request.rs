@@ -66,6 +66,10 @@ pub struct DeployRequest {
     pub registry_auth: BTreeMap<String, String>,
     /// The stack file for the editor of the web UI.
     pub source: Option<StackSource>,
+    /// What the client has said about its reading of the files. The stack keeps it, so that the next
+    /// command need not repeat it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub file_note: String,
 }
 
 impl DeployRequest {

@@ -93,6 +93,7 @@ pub(crate) async fn deploy(context: &Context, request: &ApiRequest) -> ApiResult
             rollback: body.rollback,
             timeout_seconds: body.timeout_seconds,
             offered_images: run.offered_images,
+            file_note: body.file_note.clone(),
             ..authored_by(view, request)
         };
         AdmittedDeployment { plan: run.plan, revision, options }.start(run.prepared, name)

@@ -108,6 +108,11 @@ pub fn describe_stack(state: &State, name: &str) -> StackStatus {
         backups: if has_backup_share { Some(share_of(state, name)) } else { None },
         policy: policy.cloned(),
         compose: is_compose_stack(state, name),
+        file_note: state
+            .stacks()
+            .named(name)
+            .map(|stack| stack.file_note.clone())
+            .unwrap_or_default(),
     }
 }
 

@@ -17,6 +17,7 @@ use swarm_state::{
 use swarm_types::{
     IdSource, Timestamp,
     deploy::{Outcome, RollbackScope},
+    limits::truncate_status_text,
 };
 
 const TIMEOUT_SECONDS: u64 = 600;
@@ -38,6 +39,8 @@ pub struct DeploymentOptions {
     pub restores: Option<u64>,
     /// See [`Stack::offered_images`]. A rollback asks no registry, and keeps the stored ones.
     pub offered_images: BTreeMap<String, String>,
+    /// See [`Stack::file_note`]. A rollback reads no file, and keeps the stored one.
+    pub file_note: String,
 }
 
 /// Returns the number of the deployment, and the changes that store it. It takes no step yet.
@@ -120,10 +123,11 @@ pub fn start_deployment(
         displaced,
     };
 
-    let offered_images = match &old {
-        Some(old) if deployment.is_rollback => old.offered_images.clone(),
-        _ => options.offered_images,
+    let (offered_images, mut file_note) = match &old {
+        Some(old) if deployment.is_rollback => (old.offered_images.clone(), old.file_note.clone()),
+        _ => (options.offered_images, options.file_note),
     };
+    truncate_status_text(&mut file_note);
 
     let version = old.map(|old| old.version).unwrap_or_default();
     let mut stack = Stack {
@@ -134,6 +138,7 @@ pub fn start_deployment(
         deployment,
         former_deployments,
         offered_images,
+        file_note,
     };
     set_outcome(&mut stack, Outcome::Deploying, now);
     changes.push(Change::update(Object::Stack(Arc::new(stack))));

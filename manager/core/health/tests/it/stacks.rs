@@ -84,6 +84,7 @@ fn only_a_failed_deployment_is_a_problem() {
             deployment,
             former_deployments: Vec::new(),
             offered_images: [].into(),
+            file_note: String::new(),
         };
 
         world.put(Object::Stack(stack.into()));

@@ -33,6 +33,9 @@ pub struct Stack {
     /// a digest by the name of the service. A plan does not name them again.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub offered_images: BTreeMap<String, String>,
+    /// What the client of the last deployment has said about its reading of the files.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub file_note: String,
 }
 
 impl Stack {

@@ -226,6 +226,7 @@ fn stack(name: &str, detail: u8) -> Stack {
         deployment,
         former_deployments: vec![],
         offered_images: BTreeMap::new(),
+        file_note: String::new(),
     }
 }
 

@@ -107,3 +107,18 @@ async fn a_job_gets_the_labels_and_the_tie_of_a_newer_release_only_with_another_
         assert_eq!(live.current.spec.labels.contains_key("swarm.unhealthy"), reruns > 0);
     }
 }
+
+#[tokio::test]
+async fn a_stack_keeps_the_note_of_its_last_file() {
+    let (world, deployer) = shop().await;
+    let read_note = async || allowed(deployer.get("/swarm/stacks/shop").await)["FileNote"].clone();
+
+    for (image, note) in [("web:1", "first"), ("web:2", "second")] {
+        let request = with(file("AAAA", &[idle("shop_web", image)]), "/FileNote", json!(note));
+        succeed(&world, &deployer, DEPLOY, &request).await;
+        assert_eq!(read_note().await, note);
+    }
+
+    succeed(&world, &deployer, ROLLBACK, &Value::Null).await;
+    assert_eq!(read_note().await, "second");
+}
