@@ -300,7 +300,8 @@ fn explain_missing_port(listening: &Listening) -> Reason {
         "Read the log of the task. If it need not listen, add the label \
          swarm.ready.ignore-ports=all."
     } else {
-        "Correct the port. If it need not open, name it in the label swarm.ready.ignore-ports."
+        "Correct the port. Only if no client needs it, name it in the label \
+         swarm.ready.ignore-ports."
     };
 
     Reason::new(format!("the task {listening}"), advice)
