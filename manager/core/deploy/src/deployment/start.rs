@@ -174,7 +174,10 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
                     .tasks_of_service(observed.service.id)
                     .any(|task| !task.is_canary() && task.is_running())
         }
-        None => observed.service.is_paused() || !observed.is_ready() && !observed.is_starting(),
+        None if observed.service.is_paused() => true,
+        None if observed.is_ready() => false,
+        // A wrong port looks like a slow start until its timeout.
+        None => !observed.is_starting() || observed.unready.iter().any(|task| task.awaits_port()),
     });
 
     if has_failed { Outcome::Failed } else { Outcome::Succeeded }

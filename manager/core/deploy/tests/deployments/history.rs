@@ -112,3 +112,15 @@ fn a_service_cannot_return_to_a_removed_secret() {
         "{error}"
     );
 }
+
+#[test]
+fn an_outside_change_that_does_not_listen_is_no_target_of_a_rollback() {
+    let mut world = World::deployed("web=1");
+    world.update("web=deaf");
+    world.run_for(20);
+
+    assert_eq!(world.deploy("web=2"), "succeeded");
+
+    assert_eq!(lines(&world)[1], "2 bob failed: changed web outside a stack deployment");
+    assert_eq!(default_target(&world), Some(1));
+}
