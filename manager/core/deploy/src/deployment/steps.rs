@@ -16,6 +16,7 @@ use crate::history::{
 use std::{sync::Arc, time::Duration};
 use swarm_health::Observation;
 use swarm_planner::allocator::awaited_ports::claim_free_ports;
+use swarm_specs::defaults::UPDATE_MONITOR;
 use swarm_state::{
     Change, DeploymentStep, Guard, Key, Object, ReturnPhase, RevisionService, Service, Stack,
     StackDeployment, State, Table, Task,
@@ -131,11 +132,9 @@ fn run_round<W: StackWriter>(
         && (is_finished || !deployment.is_rollback)
     {
         // The command returns when the former spec serves again.
+        let observed = view.observations.get(&*step.name);
         let is_returning = step.phase == ServicePhase::RolledBack
-            && view
-                .observations
-                .get(&*step.name)
-                .is_some_and(|observed| observed.service.is_updating() && !observed.is_ready());
+            && observed.is_some_and(|observed| is_rollback_unproven(observed, time.now));
         if is_returning && deployment.fallback.is_none() && !judge.has_timed_out() {
             return Ok(());
         }
@@ -216,6 +215,16 @@ fn return_displaced<W: StackWriter>(
         returning.push(rotate_service(&state, &entry.service));
     }
     writer.put_services(&returning, None)
+}
+
+/// The nodes send connections to a task a moment after the leader knows that it is ready. A success
+/// leaves them the monitor period too.
+fn is_rollback_unproven(observed: &Observation<'_>, now: Timestamp) -> bool {
+    if observed.is_ready() {
+        now < observed.running_since.after(UPDATE_MONITOR)
+    } else {
+        observed.service.is_updating()
+    }
 }
 
 fn describe_failure(step: &DeploymentStep) -> String {

@@ -190,3 +190,14 @@ fn a_rollback_after_a_rejected_canary_keeps_the_rotation() {
     world.roll_back_service("web");
     expect_rollback_with_rotation(world);
 }
+
+#[test]
+fn a_deployment_fails_only_when_the_former_spec_has_served_for_a_while() {
+    let mut world = World::deployed("web=1");
+
+    assert!(world.deploy("web=bad").starts_with("failed service web: update rolled back"));
+
+    let serving = world.state.tasks().find_map(|task| task.available_since());
+    let uptime = world.now().since(serving.expect("a task serves"));
+    assert!(uptime.as_secs() >= 5, "{uptime:?}");
+}
