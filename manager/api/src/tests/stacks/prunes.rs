@@ -90,9 +90,13 @@ fn list_publishers(world: &World) -> Vec<String> {
 async fn time_out(world: &World, client: &Client, file: &str) {
     allowed(client.post("/swarm/stacks/shop/deploy", &request_of(client, file).await).await);
 
+    // The second timeout ends the wait for a service that has got its port back.
     let leader_since = crate::now();
-    let time = LeaderTime { now: leader_since.after(Duration::from_secs(3600)), leader_since };
-    advance_stack(&world.context.committer, "shop", time).await.unwrap();
+    for seconds in [3600, 7200] {
+        let now = leader_since.after(Duration::from_secs(seconds));
+        let time = LeaderTime { now, leader_since };
+        advance_stack(&world.context.committer, "shop", time).await.unwrap();
+    }
     assert_eq!(world.get("/swarm/stacks/shop/deployment").await.1["Outcome"], "failed");
 }
 
@@ -136,6 +140,7 @@ async fn a_port_that_a_failed_deployment_has_moved_is_no_change_of_another_clien
     let moved =
         "services: {old: {image: z, depends_on: [new]}, new: {image: y, ports: ['8080:80']}}";
     time_out(&world, &admin, moved).await;
+    assert_eq!(list_publishers(&world), ["shop_old"]);
 
     allowed(admin.post("/swarm/stacks/shop/deploy", &first).await);
 

@@ -3,11 +3,14 @@
 //! For example, a file renames `proxy` to `edge`, and both need port 80 of their node. The
 //! deployment must remove `proxy` first, and keeps its spec. If `edge` crashes, it removes `edge`,
 //! creates `proxy` again, and fails once `proxy` serves. The other services keep their new specs.
+//!
+//! `yielded.rs` decides the same for a service that stays, and that only gives a port or a route up.
 
 use super::{
     LeaderTime,
     baseline::find_other_author,
     takeover::{needs_host_port, takes_data},
+    yielded::plan_yielded_return,
 };
 use crate::history::{capture_service, revision_of, stack_services};
 use std::{collections::BTreeSet, sync::Arc};
@@ -64,32 +67,42 @@ pub(super) fn inherit_displaced(
     let mut inherited = Vec::new();
     for entry in &replaced.displaced {
         let name = &entry.service.spec.name;
-        if state.service_named(name).is_none() && revision.service(name).is_none() {
+        let stays = revision_of(state, replaced.target).service(name).is_some();
+        let exists = state.service_named(name).is_some();
+        if exists == stays && revision.service(name).is_some() == stays {
             inherited.push(DisplacedService { phase: ReturnPhase::NotDue, ..entry.clone() });
         }
     }
     inherited
 }
 
-/// Keeps the displaced services that a failed deployment must create again, and marks them as due.
+/// Keeps the displaced services that a failed deployment must write again, and marks them as due.
 pub(super) fn plan_returns(state: &State, stack: &mut Stack) {
-    let mut displaced = std::mem::take(&mut stack.deployment.displaced);
+    let displaced = std::mem::take(&mut stack.deployment.displaced);
 
-    displaced.retain(|entry| should_return(state, stack, entry));
-    for entry in &mut displaced {
-        entry.phase = ReturnPhase::Due;
+    // `docker stack rm` may be under way, and must leave no service.
+    let mut baselines = stack.deployment.steps.iter().filter_map(|step| step.baseline);
+    if baselines.any(|baseline| state.service(baseline.id).is_none()) {
+        return;
     }
-    stack.deployment.displaced = displaced;
+
+    let target = revision_of(state, stack.deployment.target);
+    let mut due = Vec::new();
+    for entry in displaced {
+        if target.service(&entry.service.spec.name).is_some() {
+            due.extend(plan_yielded_return(state, stack, &entry));
+        } else if should_return(state, stack, &entry) {
+            due.push(DisplacedService { phase: ReturnPhase::Due, ..entry });
+        }
+    }
+    stack.deployment.displaced = due;
 }
 
 fn should_return(state: &State, stack: &Stack, entry: &DisplacedService) -> bool {
     let deployment = &stack.deployment;
     let old = &*entry.service.spec;
 
-    // `docker stack rm` may be under way, and must leave no service.
-    let mut baselines = deployment.steps.iter().filter_map(|step| step.baseline);
-    let has_lost_service = baselines.any(|baseline| state.service(baseline.id).is_none());
-    if has_lost_service || state.service_named(&old.name).is_some() {
+    if state.service_named(&old.name).is_some() {
         return false;
     }
 
@@ -109,7 +122,11 @@ fn should_return(state: &State, stack: &Stack, entry: &DisplacedService) -> bool
     has_unready_successor && may_remove_holders
 }
 
-fn has_other_author(state: &State, deployment: &StackDeployment, service: &Service) -> bool {
+pub(super) fn has_other_author(
+    state: &State,
+    deployment: &StackDeployment,
+    service: &Service,
+) -> bool {
     let mut baselines = deployment.steps.iter().filter_map(|step| step.baseline);
     let own = baselines.find(|baseline| baseline.id == service.id);
     own.is_some_and(|baseline| find_other_author(state, service, baseline).is_some())
@@ -131,7 +148,7 @@ pub(super) fn gives_back(deployment: &StackDeployment) -> bool {
     deployment.displaced.iter().any(|entry| entry.phase != ReturnPhase::NotDue)
 }
 
-/// Says how the services that were created again have fared. Returns `None` while one may still
+/// Says how the services that were written again have fared. Returns `None` while one may still
 /// become ready.
 pub(super) fn judge_returns(
     state: &State,
@@ -149,7 +166,9 @@ pub(super) fn judge_returns(
 
         let observed = Observation::of(state, service, deployment.progressed_at);
         if observed.is_ready() {
-            results.push(format!("service {name} serves its port again"));
+            let has_port = entry.service.spec.claimed_ports().next().is_some();
+            let entry_point = if has_port { "port" } else { "route" };
+            results.push(format!("service {name} serves its {entry_point} again"));
         } else if has_timed_out || observed.find_failure(since, time.now).is_some() {
             results.push(format!("service {name} is restored, but does not work yet"));
         } else {

@@ -13,6 +13,7 @@ mod successors;
 mod takeover;
 mod verdict;
 mod waiting;
+mod yielded;
 
 pub use judgement::needs_retry;
 pub use progress::stack_deployment;

@@ -9,6 +9,7 @@ use super::{
     takeover::takes_over,
     verdict::{end_deployment, fail_deployment, finish_deployment},
     waiting::{DeploymentView, has_begun, has_failed, is_open},
+    yielded::{list_all_claimants, record_yielding},
 };
 use crate::history::{
     baseline_of, count_of, is_deployed, kept_version, revision_of, rotate_service, with_count,
@@ -135,7 +136,13 @@ fn run_round<W: StackWriter>(
         let observed = view.observations.get(&*step.name);
         let is_returning = step.phase == ServicePhase::RolledBack
             && observed.is_some_and(|observed| is_rollback_unproven(observed, time.now));
-        if is_returning && deployment.fallback.is_none() && !judge.has_timed_out() {
+        // A service that has got the port of another one may still roll back, and drop that port.
+        let claimants = list_all_claimants(&state, &deployment);
+        let awaits_claimant = claimants.iter().any(|other| other.phase == ServicePhase::Updating);
+        if (is_returning || awaits_claimant)
+            && deployment.fallback.is_none()
+            && !judge.has_timed_out()
+        {
             return Ok(());
         }
 
@@ -182,7 +189,7 @@ fn run_round<W: StackWriter>(
     Ok(())
 }
 
-/// Creates the displaced services in place of their successors, and ends the deployment when they
+/// Writes the displaced services in place of their successors, and ends the deployment when they
 /// serve.
 fn return_displaced<W: StackWriter>(
     writer: &mut W,
@@ -205,6 +212,11 @@ fn return_displaced<W: StackWriter>(
     for entry in &mut deployment.displaced {
         let remaining = writer.state().clone();
         for holder in list_port_holders(&remaining, &stack.name, &entry.service.spec) {
+            // A service that stays may share a port in host mode, or be the holder itself.
+            if !entry.added_successors.contains(&holder.current.spec.name) {
+                continue;
+            }
+
             writer.remove_service(holder)?;
             deployment.message += &format!("; service {} was removed", holder.current.spec.name);
         }
@@ -232,7 +244,7 @@ fn describe_failure(step: &DeploymentStep) -> String {
 }
 
 /// A revision with a rejected canary must not succeed, because a rollback could then return to it.
-/// A failed successor must not let the deployment prune its predecessor.
+/// A failed successor must not let the deployment prune its predecessor, or close its port.
 fn may_fail(
     state: &State,
     view: &DeploymentView<'_>,
@@ -247,6 +259,7 @@ fn may_fail(
 
     view.graph.is_optional(&step.name)
         && !view.successors.replaces_pruned(&step.name)
+        && list_all_claimants(state, deployment).iter().all(|other| other.name != step.name)
         && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
 
@@ -316,6 +329,7 @@ fn begin_steps<W: StackWriter>(
     }
     // A rollback leaves its pruned services on purpose.
     if !deployment.is_rollback {
+        record_yielding(&before, deployment);
         record_displaced(&before, &mut deployment.displaced, &holders, &successors);
     }
 

@@ -77,8 +77,10 @@ impl<'a> Successors<'a> {
     /// Whether a pruned service makes way for this one, and still runs or may return.
     pub(super) fn replaces_pruned(&self, name: &str) -> bool {
         let Some(new) = self.find_spec(name) else { return false };
-        let mut displaced = self.stack.deployment.displaced.iter();
-        if displaced.any(|entry| needs_host_port(new, &entry.service.spec)) {
+        let displaced = self.stack.deployment.displaced.iter();
+        let mut removed =
+            displaced.filter(|entry| self.find_spec(&entry.service.spec.name).is_none());
+        if removed.any(|entry| needs_host_port(new, &entry.service.spec)) {
             return true;
         }
 

@@ -48,11 +48,15 @@ pub(crate) fn gives_way(state: &State, old: &ServiceSpec, new: &ServiceSpec, is_
 }
 
 /// Whether both specs have the same route, or publish the same port.
-fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let route = one.labels.get(ROUTE_LABEL);
-    if route.is_some() && route == other.labels.get(ROUTE_LABEL) {
+pub(super) fn shares_entry_point(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    if shares_route(one, other) {
         return true;
     }
 
     one.claimed_ports().any(|port| other.claimed_ports().any(|own| is_same_fixed_port(&port, &own)))
+}
+
+pub(super) fn shares_route(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let route = one.labels.get(ROUTE_LABEL);
+    route.is_some() && route == other.labels.get(ROUTE_LABEL)
 }

@@ -52,7 +52,7 @@ pub fn fail_deployment(
 
     truncate_status_text(&mut reason);
     if gives_back(deployment) {
-        deployment.message += &format!("; the pruned service could not be restored: {reason}");
+        deployment.message += &format!("; a service could not be restored: {reason}");
         end_deployment(stack, Outcome::Failed, now);
         return changes;
     }

@@ -54,7 +54,7 @@ impl<'a> History<'a> {
 
     /// Whether other clients have changed the services. A canary, a rotation, and the mix of
     /// revisions after a failed deployment are no drift. Neither is a port that such a deployment
-    /// has moved before the step of its holder.
+    /// has moved before the step of its holder, or has given back.
     pub(super) fn has_drift(&self) -> bool {
         let last_good = self.last_good();
         let recent = || {
@@ -64,7 +64,7 @@ impl<'a> History<'a> {
                 .skip_while(|revision| last_good.is_some_and(|id| id != revision.id))
         };
 
-        let unsuccessful = || recent().skip(last_good.iter().len());
+        let has_failure = recent().count() > last_good.iter().len();
 
         let is_recorded = |live: &Service| {
             let live = capture_service(self.state, live.stable().unwrap_or(&live.current));
@@ -72,7 +72,8 @@ impl<'a> History<'a> {
             recorded.any(|recorded| {
                 is_same_service(recorded, &live)
                     || is_same_service(&rotate_service(self.state, recorded), &live)
-                    || unsuccessful().any(|revision| has_yielded_ports(recorded, &live, revision))
+                    || has_failure
+                        && recent().any(|revision| has_yielded_ports(recorded, &live, revision))
             })
         };
 

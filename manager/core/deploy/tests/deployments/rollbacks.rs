@@ -201,3 +201,17 @@ fn a_deployment_fails_only_when_the_former_spec_has_served_for_a_while() {
     let uptime = world.now().since(serving.expect("a task serves"));
     assert!(uptime.as_secs() >= 5, "{uptime:?}");
 }
+
+#[test]
+fn a_port_returns_to_its_service_if_the_new_holder_rolls_back() {
+    for (image, holder, images) in [("bad", "web", "api=1 web=1"), ("2", "api", "api=2 web=2")] {
+        let mut world = World::deployed("web=1 port; api=1");
+
+        let verdict = world.deploy(&format!("web=2; api={image} port"));
+
+        let service = world.state.service_named(holder).expect("the service exists");
+        assert_eq!(service.current.spec.claimed_ports().count(), 1, "{verdict}");
+        assert_eq!(world.images(), images);
+        assert_eq!(verdict.ends_with("service web serves its port again"), holder == "web");
+    }
+}

@@ -127,3 +127,47 @@ fn a_service_does_not_return_to_data_that_its_successor_has_taken() {
     assert!(verdict.starts_with("failed"), "{verdict}");
     assert_eq!(world.images(), "new=bad");
 }
+
+#[test]
+fn a_service_that_stays_gets_its_port_back_also_after_an_election() {
+    for scope in [RollbackScope::Service, RollbackScope::Stack] {
+        let mut undisturbed = World::deployed("a=1 port; b=1");
+        undisturbed.start("a=2; b=bad port", scope);
+
+        while !undisturbed.is_finished() {
+            let mut world = undisturbed.clone();
+            world.elect();
+            let verdict = world.finish();
+
+            let case = format!("election after {} s: {verdict}", undisturbed.seconds);
+            assert!(verdict.contains("service b"), "{case}");
+            assert_eq!(world.images(), "a=1 b=1", "{case}");
+            assert_eq!((count_ports(&world, "a"), world.running("a")), (1, vec!["1"]), "{case}");
+            undisturbed.tick();
+        }
+    }
+}
+
+#[test]
+fn a_service_with_data_gets_its_port_back_and_keeps_its_version() {
+    let mut world = World::deployed("a=1 data port");
+
+    let verdict = world.deploy("a=2 data; b=bad port");
+
+    assert!(verdict.ends_with("service a serves its port again"), "{verdict}");
+    assert_eq!((world.images().as_str(), count_ports(&world, "a")), ("a=2", 1));
+}
+
+#[test]
+fn a_moved_port_stays_with_a_service_that_works() {
+    let mut world = World::deployed("a=1 port; b=1; c=1");
+
+    let verdict = world.deploy("a=2; b=2 port; c=bad");
+
+    assert!(verdict.starts_with("failed service c"), "{verdict}");
+    assert_eq!((count_ports(&world, "a"), count_ports(&world, "b")), (0, 1));
+}
+
+fn count_ports(world: &World, name: &str) -> usize {
+    world.state.service_named(name).unwrap().current.spec.claimed_ports().count()
+}

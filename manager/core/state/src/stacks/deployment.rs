@@ -37,8 +37,8 @@ pub struct StackDeployment {
     pub displaced: Vec<DisplacedService>,
 }
 
-/// A pruned service that was removed early, because its successor needs a port in host mode. It
-/// returns if that successor fails.
+/// A pruned service that was removed early, because its successor needs a port in host mode, or a
+/// service that stays and yields a port or a route. It returns if that successor fails.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DisplacedService {
     pub service: RevisionService,
