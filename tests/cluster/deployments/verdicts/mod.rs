@@ -13,21 +13,25 @@ mod ways;
 use std::thread;
 
 use anyhow::{Result, ensure};
-use swarm_testkit::{Cluster, WEB_1, WEB_2};
+use serde_json::json;
+use swarm_testkit::{Cluster, WEB_1, WEB_2, until};
 use swarm_tests::TIMEOUT;
 use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{remove, swarm, swarm_stdout};
 
+use super::{TestStack, expect_exit};
 use faults::Fault;
 use site::request_page;
 use ways::Way;
 
 const FIRST_PORT: u16 = 9100;
 const LATE_PORT: u16 = 9099;
+const RENAMED_PORT: u16 = 9098;
 
 const CHECKS: &[Check<Cluster>] = &[
     ("each report agrees with the site", reports_agree_with_the_site),
     ("an update of servers that listen late drops no request", late_servers_drop_no_request),
+    ("a renamed service gets the port only if it works", only_a_working_successor_gets_the_port),
 ];
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
@@ -74,4 +78,29 @@ fn late_servers_drop_no_request(cluster: &Cluster) -> Result<()> {
 
     ensure!(page.ends_with(" 2"), "the old version still responds: {page}");
     remove(cluster, &["late"])
+}
+
+fn only_a_working_successor_gets_the_port(cluster: &Cluster) -> Result<()> {
+    let stack = TestStack::new(cluster, "renamed")?;
+    let deploy = |name: &str, image: &str, entrypoint: &str| {
+        let file = json!({"services": {name: {
+            "image": image,
+            "entrypoint": entrypoint,
+            "stop_grace_period": "1s",
+            "ports": [format!("{RENAMED_PORT}:8080")],
+        }}});
+        stack.deploy(&file.to_string(), "--prune")
+    };
+    deploy("web", WEB_1, "web")?.ok()?;
+
+    expect_exit(&deploy("front", WEB_2, "exit-after")?, 1, &["renamed_front"])?;
+    let page = request_page(cluster, RENAMED_PORT, TIMEOUT)?.ok()?;
+    ensure!(page.ends_with(" 1"), "the old service does not respond: {page}");
+
+    deploy("front", WEB_2, "web")?.ok()?;
+    until("the successor to respond", TIMEOUT, || {
+        let page = request_page(cluster, RENAMED_PORT, TIMEOUT)?.ok()?;
+        ensure!(page.ends_with(" 2"), "the old service still responds: {page}");
+        Ok(())
+    })
 }
