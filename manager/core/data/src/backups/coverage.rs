@@ -9,6 +9,7 @@ use super::{
     needs::{BackupDemand, CoverageGap, DataSite, MountNeed, judge_image_volume},
     pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
     shared_storage::choose_readers,
+    unmounted::list_unmounted,
 };
 use crate::volumes::{
     anonymous::has_lasting_slot,
@@ -106,9 +107,14 @@ pub struct UncoveredData {
 impl Coverage {
     #[must_use]
     pub fn of(state: &State) -> Self {
+        let all_uses = find_uses(state);
+        let located = BTreeSet::from_iter(
+            all_uses.values().flatten().map(|used| (used.user.service.id, used.target)),
+        );
+
         let mut uncovered = Vec::new();
         let mut wanted = Vec::new();
-        for ((name, node), mut uses) in find_uses(state) {
+        for ((name, node), mut uses) in all_uses {
             // A writer names the stack and runs the dump. The task's id only makes the order the
             // same on all managers.
             uses.sort_by_key(|used| {
@@ -139,6 +145,9 @@ impl Coverage {
             let location = locate(state, name, node, &uses);
             uncovered.push(UncoveredData { location, gap, services: affected });
         }
+
+        let saved = BTreeSet::from_iter(wanted.iter().map(|(name, ..)| name.as_str()));
+        uncovered.extend(list_unmounted(state, &located, &saved));
 
         // The data of one slot is frozen together, so each group agrees on one pause.
         let mut groups = Groups::default();

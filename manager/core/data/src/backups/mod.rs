@@ -51,6 +51,7 @@ mod shared_storage;
 mod sources;
 mod steps;
 mod turns;
+mod unmounted;
 
 pub use bounds::{ProgressWatch, WorkKind, WorkVerdict};
 pub use commands::{

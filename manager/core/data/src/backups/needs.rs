@@ -59,6 +59,11 @@ pub enum CoverageGap {
     External,
     #[error("the volume needs a name, or its target in the label {EXCLUDE_LABEL}")]
     UnnamedExternal,
+    #[error(
+        "no task has mounted it yet, so no node can read it; run a task, or move its target to \
+         the label {EXCLUDE_LABEL}"
+    )]
+    Unmounted,
     #[error("shared data needs its target in the label {INCLUDE_LABEL} or {EXCLUDE_LABEL}")]
     Shared,
     #[error("each host has its own")]
@@ -101,6 +106,7 @@ impl CoverageGap {
             | Self::MountType
             | Self::External
             | Self::UnnamedExternal
+            | Self::Unmounted
             | Self::Shared
             | Self::WorkerImage(_)
             | Self::UnsharedImage

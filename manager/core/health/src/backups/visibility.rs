@@ -39,7 +39,8 @@ pub(super) fn name_data(
         kind,
         name: name.clone(),
         node: hostname.clone(),
-        node_id: Some(*node),
+        // Storage that no task has mounted is on no node.
+        node_id: if hostname.is_empty() { None } else { Some(*node) },
         stack: stack.clone(),
     }
 }

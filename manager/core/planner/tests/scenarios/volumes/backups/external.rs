@@ -187,3 +187,18 @@ fn a_bind_on_a_share_has_the_same_files_only_for_one_service() {
         assert_eq!(Coverage::of(&world.state).covered.len(), expected);
     }
 }
+
+#[test]
+fn storage_that_no_task_has_mounted_is_missing_until_it_is_saved_or_excluded() {
+    for mount in [volume("local", &NFS), volume("nas", &[])] {
+        let host = World::with_nodes(1).with_plugin("nas");
+        let mut world = host.service_with("web", 0, add_mount(mount)).settled();
+        assert_eq!((&*coverage(&world), is_complete(&world)), ("files=External", false));
+
+        world.update("web", label(INCLUDE_LABEL, "/files"));
+        assert_eq!((&*coverage(&world), is_complete(&world)), ("files=Unmounted", false));
+
+        world.update("web", label(EXCLUDE_LABEL, "/files"));
+        assert!(is_complete(&world));
+    }
+}
