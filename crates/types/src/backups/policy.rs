@@ -6,6 +6,9 @@ use std::{fmt, path::Path, str::FromStr, time::Duration};
 
 /// Lists the targets of the mounts that get no backup.
 pub const EXCLUDE_LABEL: &str = "swarm.backup.exclude";
+/// Stands in [`EXCLUDE_LABEL`] for the volumes that the image declares, whose paths only a node
+/// knows.
+pub const IMAGE_VOLUMES: &str = "VOLUME";
 /// Lists the targets of the binds, the shared data and the external storage that get a backup.
 pub const INCLUDE_LABEL: &str = "swarm.backup.include";
 /// A cron expression, in the time zone of the cluster's schedule.

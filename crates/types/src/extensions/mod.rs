@@ -334,7 +334,16 @@ const LABELS: &[Label] = &[
     },
     targets_label(claims::SHARED_LABEL),
     targets_label(claims::DISPOSABLE_LABEL),
-    targets_label(backups::policy::EXCLUDE_LABEL),
+    Label {
+        parse: |_, value| {
+            let mut targets = claims::parse_targets(value);
+            let is_valid = targets.all(|target| {
+                target.has_root() || target.as_os_str() == backups::policy::IMAGE_VOLUMES
+            });
+            is_valid.then_some(())
+        },
+        ..targets_label(backups::policy::EXCLUDE_LABEL)
+    },
     targets_label(backups::policy::INCLUDE_LABEL),
     Label {
         name: backups::policy::SCHEDULE_LABEL,

@@ -21,7 +21,10 @@ use swarm_types::{
     anonymous_volumes::{AnonymousOwner, anonymous_label},
     backups::{
         BackupTarget,
-        policy::{DEFAULT_TIMEZONE, EXCLUDE_LABEL, INCLUDE_LABEL, SCHEDULE_LABEL, schedule_label},
+        policy::{
+            DEFAULT_TIMEZONE, EXCLUDE_LABEL, IMAGE_VOLUMES, INCLUDE_LABEL, SCHEDULE_LABEL,
+            schedule_label,
+        },
     },
     claims::list_labelled_targets,
 };
@@ -40,7 +43,10 @@ pub enum BackupError {
     Schedule(String),
     #[error("unknown time zone {0:?}: expected a name such as Europe/Berlin")]
     Timezone(String),
-    #[error("the label {label} names {target}, which is not the target of a mount")]
+    #[error(
+        "the label {label} names {target}, which is not the target of a mount{}",
+        advise_on_image_volumes(.label)
+    )]
     UnknownMount { label: &'static str, target: String },
     #[error(
         "{0} has backups that this cluster does not know: \
@@ -384,9 +390,13 @@ pub fn check_backup_spec(
     }
 
     for (label, target) in list_labelled_targets(labels) {
+        if label == EXCLUDE_LABEL && target == Path::new(IMAGE_VOLUMES) {
+            continue;
+        }
+
         // The target may be a `VOLUME` of the image, which only the node knows.
         let has_slot_volumes = anonymous_label(labels) == Some(AnonymousOwner::Slot);
-        if label == EXCLUDE_LABEL || (label != INCLUDE_LABEL && has_slot_volumes) {
+        if label != INCLUDE_LABEL && has_slot_volumes {
             continue;
         }
 
@@ -398,6 +408,14 @@ pub fn check_backup_spec(
     }
 
     Ok(())
+}
+
+fn advise_on_image_volumes(label: &str) -> String {
+    if label == EXCLUDE_LABEL {
+        format!("; the word {IMAGE_VOLUMES} stands for the volumes that the image declares")
+    } else {
+        String::new()
+    }
 }
 
 fn check_schedule(schedule: &str, timezone: &str) -> Result<(), BackupError> {

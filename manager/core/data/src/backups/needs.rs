@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, path::Path};
 use swarm_state::{BackupSource, BackupSubject, Service, State};
 use swarm_types::{
     Driver, ImageSharing, Labels, Mount, MountType, ServiceSpec,
-    backups::policy::{EXCLUDE_LABEL, INCLUDE_LABEL},
+    backups::policy::{EXCLUDE_LABEL, IMAGE_VOLUMES, INCLUDE_LABEL},
     claims::{
         BackupChoice, DISPOSABLE_LABEL, Storage, is_host_path, is_shared_target,
         list_labelled_targets,
@@ -32,7 +32,7 @@ pub enum CoverageGap {
     /// Only the node knows the path.
     #[error(
         "the image declares a VOLUME, whose path `docker image inspect` shows; \
-         it needs a named volume, or that path in the label {EXCLUDE_LABEL}"
+         it needs a named volume, or the word {IMAGE_VOLUMES} in the label {EXCLUDE_LABEL}"
     )]
     ImageVolume,
     #[error("the name needs a template with plain fields, or the label {EXCLUDE_LABEL}")]
@@ -230,19 +230,11 @@ pub fn is_excluded(labels: &Labels, mount: &Mount) -> bool {
     BackupChoice::of(labels, &mount.target) == Some(BackupChoice::Excluded)
 }
 
-/// Judges the `VOLUME` of the service's image. The managers do not know its path, so any excluded
-/// target without a mount stands for it.
+/// Judges the `VOLUME` of the service's image. The managers do not know its path, so they could not
+/// tell that path from a mistyped one.
 pub(super) fn judge_image_volume(spec: &ServiceSpec) -> CoverageGap {
-    let has_mount = |target: &Path| {
-        let containers = spec.task_template.container_spec.iter();
-        containers
-            .flat_map(|container| &container.mounts)
-            .any(|own| Path::new(&own.target) == target)
-    };
-
-    let is_excluded = list_labelled_targets(&spec.labels).any(|(label, target)| {
-        label == EXCLUDE_LABEL && target.is_absolute() && !has_mount(target)
-    });
+    let is_excluded = list_labelled_targets(&spec.labels)
+        .any(|(label, target)| label == EXCLUDE_LABEL && target == Path::new(IMAGE_VOLUMES));
     if is_excluded { CoverageGap::Excluded } else { CoverageGap::ImageVolume }
 }
 

@@ -309,7 +309,12 @@ fn a_label_excludes_the_volume_of_an_image_from_the_backups_and_keeps_it() {
     });
     assert_eq!(list_omissions(&world), [true]);
 
-    world.update("db", label(EXCLUDE_LABEL, "/var/db"));
+    world.update("db", label(EXCLUDE_LABEL, "/typo"));
+    let refusal = check_backup_spec(&world.get("db").current.spec, None).unwrap_err().to_string();
+    assert!(refusal.contains("the word VOLUME"), "{refusal}");
+    assert_eq!(list_omissions(&world), [true]);
+
+    world.update("db", label(EXCLUDE_LABEL, "VOLUME"));
 
     let service = world.get("db");
     assert_eq!(check_backup_spec(&service.current.spec, None), Ok(()));
