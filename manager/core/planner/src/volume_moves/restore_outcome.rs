@@ -15,7 +15,7 @@ use swarm_data::{
     volumes::{
         commands::transfer_slots,
         records::VolumeRecords,
-        replaced_copies::{record_replacement, record_set_aside},
+        replaced_copies::{record_replacement, record_set_aside, require_not_older},
     },
 };
 use swarm_specs::predicates::is_node_gone;
@@ -286,6 +286,18 @@ fn describe_failed_recovery(state: &State, part: &VolumeMove, name: &str, error:
     let origin = part.restore.as_ref().map_or(part.source, |restore| restore.origin);
     let (origin, source, target) = (origin.short(), part.source.short(), part.target.short());
 
+    // The records may know older files on that host, which a later write or restore has replaced.
+    let needs_force =
+        state.node(part.target).is_some_and(|node| require_not_older(state, name, node).is_err());
+    let (force, caveat) = if needs_force {
+        (
+            " --force",
+            " (check them first, because the swarm does not know them as the current ones)",
+        )
+    } else {
+        ("", "")
+    };
+
     // The path of a bind may have any character.
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
     let name =
@@ -294,8 +306,8 @@ fn describe_failed_recovery(state: &State, part: &VolumeMove, name: &str, error:
     format!(
         "is not back on node {host} ({error}): take the backup with \
          `swarm volume restore --from {origin} --node {target} {name}`, which sets present files \
-         aside, keep the files on that node with \
-         `swarm volume adopt --from {source} {name} {target}`, or give the data up with \
+         aside, keep the files on that node{caveat} with \
+         `swarm volume adopt{force} --from {source} {name} {target}`, or give the data up with \
          `swarm volume forget --node {source} {name}`"
     )
 }

@@ -113,3 +113,18 @@ fn the_volume_of_a_removed_service_is_unused_and_lacks_nothing() {
     assert!(missing[0].message.contains("`swarm volume restore saved`"), "{missing:?}");
     assert!(missing[1].message.ends_with("because no task uses it"), "{missing:?}");
 }
+
+#[test]
+fn the_advice_for_a_host_with_a_kept_copy_has_the_flag_that_its_adoption_needs() {
+    let mut world = restored_with(saved(database()), FormerHosts::Gone);
+    let id = world.add_node("n4");
+    let mut volume = Volume::clone(world.state.volumes().named("data").unwrap());
+    volume.copies.insert(id, VolumeCopy::new(world.node("n4"), CopyState::Kept, world.now));
+    world.commit(Actor::Planner, vec![Change::update(Object::Volume(Arc::new(volume)))]);
+    recover(&mut world);
+
+    end_pass(&mut world, Err("it has files"));
+
+    let missing = list_missing_data(&world.state, world.now, &mut world.ids);
+    assert!(missing[0].message.contains("`swarm volume adopt --force --from"), "{missing:?}");
+}
