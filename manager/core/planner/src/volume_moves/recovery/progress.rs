@@ -76,26 +76,29 @@ fn classify_obstacle(
 ) -> MissingDataState {
     let state = missing.group.state;
 
+    // The users of a group leave out the volume of a plugin, which no restore writes.
+    let users = missing.group.users(missing.name);
+    let has_task =
+        users.iter().any(UsingSlot::is_within_replicas) || records.is_plugin_volume(missing.name);
+
     match obstacle {
         RecoveryObstacle::Queued | RecoveryObstacle::Failed { is_retry_queued: true, .. } => {
             MissingDataState::Restoring
         }
         RecoveryObstacle::NoTarget(_) => MissingDataState::AwaitsNewNode,
         RecoveryObstacle::NodeMayReturn { id, .. } if !is_node_gone(state, *id) => {
-            if state.nodes().any(|node| is_ready(node)) {
-                MissingDataState::AwaitsFormerNode
-            } else {
+            if !state.nodes().any(|node| is_ready(node)) {
                 // The operator has paused the restoring host, to join the others first.
                 MissingDataState::AwaitsNewNode
+            } else if has_task {
+                MissingDataState::AwaitsFormerNode
+            } else {
+                MissingDataState::Unused
             }
         }
         RecoveryObstacle::NoBackup { .. }
         | RecoveryObstacle::AwaitsOperator { .. }
         | RecoveryObstacle::External { .. } => {
-            // The users of a group leave out the volume of a plugin, which no restore writes.
-            let users = missing.group.users(missing.name);
-            let has_task = users.iter().any(UsingSlot::is_within_replicas)
-                || records.is_plugin_volume(missing.name);
             // The task of excluded data starts empty once the former node is removed.
             let is_excluded =
                 missing.recovery.is_manual && missing.is_dispensable(records, &users, true);

@@ -128,3 +128,17 @@ fn the_advice_for_a_host_with_a_kept_copy_has_the_flag_that_its_adoption_needs()
     let missing = list_missing_data(&world.state, world.now, &mut world.ids);
     assert!(missing[0].message.contains("`swarm volume adopt --force --from"), "{missing:?}");
 }
+
+#[test]
+fn the_wait_for_a_former_node_omits_a_volume_without_a_task() {
+    let world = World::with_nodes(1).service_with("old", 1, sticky("spare"));
+    let mut world = saved(world.service_with("db", 1, sticky("data")));
+    world.remove("old");
+    world.settle();
+    reconcile_sources(&mut world);
+
+    let mut world = restored(world);
+    world.add_node("n2");
+
+    assert_eq!(list_states(&mut world), "data awaits former node, spare unused");
+}
