@@ -90,7 +90,7 @@ pub enum VolumeError {
     #[error(
         "node {node} cannot run service {service}: scheduling constraints not satisfied; \
          change them with --detach, and a task that waits for its data keeps running until you \
-         repeat the move"
+         repeat the move; or give the node the label that they ask for"
     )]
     Constrained { node: String, service: String },
     #[error(
@@ -118,6 +118,9 @@ pub enum VolumeError {
     Unfit { node: String, service: String, reason: &'static str },
     #[error("no other node can take volume {0} and all services that use it")]
     NoTarget(String),
+    /// `refusal` is that of the node that the scheduler would prefer.
+    #[error("no other node can take volume {volume} and all services that use it: {refusal}")]
+    UnfitTargets { volume: String, refusal: String },
     #[error("{0} moves are running: wait until one has ended")]
     TooManyMoves(usize),
     #[error("volume {0} has no backup: `swarm backup ls` lists the backups")]

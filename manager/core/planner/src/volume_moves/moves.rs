@@ -100,15 +100,34 @@ pub fn start_move(
             check(target)?;
             target
         }
-        None => candidates
-            .into_iter()
-            .find(|node| check(node).is_ok())
-            .ok_or_else(|| VolumeError::NoTarget(name.to_owned()))?,
+        None => choose_target(name, source, candidates, check)?,
     };
 
     let volume_move = new_move(state, volumes, source, target.id(), now, ids);
     let changes = store_new_move(state, VolumeRecords::new(state), &volume_move)?;
     Ok((volume_move, changes))
+}
+
+/// Returns the first candidate that fits, or else why the first ready one does not.
+fn choose_target<'a>(
+    name: &str,
+    source: NodeId,
+    candidates: Vec<&'a Node>,
+    mut check: impl FnMut(&Node) -> Result<(), VolumeError>,
+) -> Result<&'a Node, VolumeError> {
+    let mut first_refusal = None;
+    for node in candidates {
+        let Err(refusal) = check(node) else { return Ok(node) };
+        if node.id() != source && is_ready(node) {
+            first_refusal = first_refusal.or(Some(refusal));
+        }
+    }
+
+    let volume = name.to_owned();
+    Err(match first_refusal {
+        Some(refusal) => VolumeError::UnfitTargets { volume, refusal: refusal.to_string() },
+        None => VolumeError::NoTarget(volume),
+    })
 }
 
 pub(super) fn new_move(

@@ -437,8 +437,9 @@ impl TargetChoice<'_> {
 
         placement.check(&successors, target).map_err(|error| match error {
             VolumeError::Constrained { node, service } | VolumeError::Tied { node, service } => {
-                let reason = "scheduling constraints not satisfied; `swarm service update \
-                              --constraint-rm` removes one";
+                let reason = "scheduling constraints not satisfied; `swarm node update \
+                              --label-add` gives a node a label, and `swarm service update \
+                              --constraint-rm` removes a constraint";
                 VolumeError::Unfit { node, service, reason }
             }
             other => other,

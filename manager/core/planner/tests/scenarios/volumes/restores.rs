@@ -546,3 +546,21 @@ fn network_storage_returns_only_as_a_new_volume_and_holds_no_task() {
     let beside = RestoreRequest { beside: Some("copy"), ..of("files") };
     assert_eq!(restore(&mut world, beside, ""), "files@n1#1 to n1");
 }
+
+#[test]
+fn a_move_and_a_restore_without_a_fitting_node_name_the_label() {
+    let mut world = World::with_nodes(2);
+    world.label("n1", "disk", "ssd");
+    let on_ssd = both(sticky("data"), constrain(&["node.labels.disk==ssd"]));
+    let mut world = saved(world.service_with("db", 1, on_ssd));
+
+    let moved = start_move(&world.state, "data", "", None, world.now, &mut world.ids);
+    let of_move = moved.map(drop).unwrap_err().to_string();
+    world.down("n1");
+    world.settle();
+    let of_restore = restore(&mut world, of("data"), "");
+
+    assert!(of_move.contains("node n2 cannot run service db"), "{of_move}");
+    assert!(of_move.contains("give the node the label"), "{of_move}");
+    assert!(of_restore.contains("--label-add"), "{of_restore}");
+}
