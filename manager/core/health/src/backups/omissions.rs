@@ -1,11 +1,11 @@
 //! Names the services that a restore would not bring back as they are.
 
-use super::faults::takes_backups;
+use super::{faults::takes_backups, visibility::shows_backup_source};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_data::backups::{Coverage, CoverageGap, list_uncovered_images};
 use swarm_planner::volume_moves::{FixedHost, find_fixed_host};
-use swarm_state::{Service, State};
+use swarm_state::{BackupRun, Service, State};
 use swarm_types::{NetworkId, ServiceSpec, access::stack_of, bound_ports::BoundPort};
 
 pub(crate) struct IncompleteService<'a> {
@@ -54,12 +54,22 @@ pub(crate) fn find_incomplete_services(view: &View) -> Vec<IncompleteService<'_>
 }
 
 /// Names what the operator must give to the new hosts. A new host can have each of these, so the
-/// backup stays complete.
-pub(super) fn warn_of_host_needs(view: &View, coverage: &Coverage) -> Vec<String> {
+/// backup stays complete. A run of some sources speaks only of the services that use them.
+pub(super) fn warn_of_host_needs(view: &View, coverage: &Coverage, run: &BackupRun) -> Vec<String> {
+    let sources = || view.state.backups().sources();
+    let is_whole = sources()
+        .filter(|source| !source.is_retired && shows_backup_source(view, source))
+        .all(|source| run.results.contains_key(&source.id));
+    let saved = sources().filter(|source| run.results.contains_key(&source.id));
+    let users = BTreeSet::from_iter(
+        saved.filter_map(|source| source.location()).flat_map(|location| location.slots.keys()),
+    );
+
     let mut services_by_need = BTreeMap::<String, BTreeSet<&str>>::new();
     for service in view.state.services() {
         let spec = &service.current.spec;
-        if !view.principal.rights.covers(stack_of(&spec.labels)) {
+        let is_in_run = is_whole || users.contains(&spec.name);
+        if !is_in_run || !view.principal.rights.covers(stack_of(&spec.labels)) {
             continue;
         }
 

@@ -83,7 +83,7 @@ pub fn describe_backup_run(
     let is_ended_backup = ended_at.is_some() && !is_verification;
     let omissions = if is_ended_backup { list_omissions(view) } else { Vec::new() };
     if is_ended_backup && let Some(coverage) = &coverage {
-        warnings.extend(warn_of_host_needs(view, coverage));
+        warnings.extend(warn_of_host_needs(view, coverage, run));
     }
 
     Some(BackupRunStatus { id, is_verification, started_at, ended_at, steps, warnings, omissions })

@@ -288,6 +288,12 @@ fn a_run_warns_of_a_port_on_the_address_of_a_host() {
     let need = "a host with the address 10.0.0.5, or a change of the ports on it";
     assert_eq!(status.warnings, [format!("A restore of web needs {need}.")]);
     assert!(status.omissions.is_empty());
+
+    // With a further source, the run is one of named data, which `web` does not use.
+    let id = BackupSourceId::from_random(world.next_id());
+    world.put(Object::BackupSource(BackupSource::new(id, BackupSubject::State, START).into()));
+    let status = describe_backup_run(&world.admin(), &run, |_| None, START).unwrap();
+    assert!(status.warnings.is_empty(), "{:?}", status.warnings);
 }
 
 fn world_with_deletions(effect: DeletionEffect) -> World {
