@@ -14,13 +14,15 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::{io::Read as _, os::unix::fs::MetadataExt as _, path::Path, sync::Mutex};
+use std::{io::Read as _, os::unix::fs::MetadataExt as _, path::Path, sync::Mutex, time::Duration};
 use swarm_files::{
     Durability, FileMode, Format, OnDamage, beneath::Inode, declare_record, ignore_not_found,
 };
 use swarm_types::{Timestamp, anonymous_volumes::LEFT_VOLUME_LIFETIME};
 
 const FILE_NAME: &str = "swarm-slot";
+/// A container may never start, and its volume then counts as left.
+const RESERVATION_MAX: Duration = Duration::from_secs(120);
 
 declare_record! {
     /// Without its record, a volume is neither mounted nor deleted.
@@ -55,6 +57,9 @@ pub struct ImageVolumeRecord {
     pub ran_at: Timestamp,
     /// `None` while a container runs on the volume, or is about to do so for the first time.
     pub left_at: Option<Timestamp>,
+    /// When a container that has yet to run got the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_at: Option<Timestamp>,
 }
 
 impl ImageVolumeRecord {
@@ -115,6 +120,12 @@ impl ImageVolumeRecord {
         }
         walked?;
         Ok(stamps != seed.stamps)
+    }
+
+    /// Whether the next container of the slot is about to run on the volume.
+    #[must_use]
+    pub fn is_reserved(&self, now: Timestamp) -> bool {
+        self.reserved_at.is_some_and(|at| now < at.after(RESERVATION_MAX))
     }
 
     /// Returns the time until which the node keeps a written volume that no container runs on.

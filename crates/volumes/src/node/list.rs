@@ -15,10 +15,10 @@ use crate::{
 use std::{
     os::unix::fs::MetadataExt as _,
     path::Path,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 use swarm_protocol::volumes::ListedVolume;
-use swarm_types::volumes::is_generated_name;
+use swarm_types::{Timestamp, volumes::is_generated_name};
 
 /// The volumes that are not measured by then have no size.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -66,6 +66,7 @@ fn is_left_by_slot(volume: &EngineVolume) -> Result<bool> {
     }
 
     match ImageVolumeRecord::read(&volume.mountpoint)? {
+        Some(record) if record.is_reserved(Timestamp::from_system(SystemTime::now())) => Ok(false),
         Some(record) => Ok(record.kept_until(&volume.mountpoint)?.is_some()),
         None => Ok(false),
     }

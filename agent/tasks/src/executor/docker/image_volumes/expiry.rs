@@ -40,9 +40,12 @@ pub async fn list_left_volumes(engine: &Engine) -> Result<Vec<LeftVolume>, Execu
 
 /// Blocks.
 fn read_left_volumes(on_host: Vec<(String, PathBuf)>) -> Result<Vec<LeftVolume>, VolumeError> {
+    let now = Timestamp::from_system(SystemTime::now());
+
     let mut left = Vec::new();
     for (name, mountpoint) in on_host {
         if let Some(record) = ImageVolumeRecord::read(&mountpoint)?
+            && !record.is_reserved(now)
             && let Some(kept_until) = record.kept_until(&mountpoint)?
         {
             left.push(LeftVolume { name, owner: record.owner, kept_until });
@@ -123,6 +126,29 @@ mod tests {
     use super::*;
     use swarm_types::anonymous_volumes::LEFT_VOLUME_LIFETIME;
     use swarm_volumes::Seed;
+
+    #[test]
+    fn a_volume_is_not_left_while_the_next_container_starts() {
+        let dir = tempfile::tempdir().unwrap();
+        let mountpoint = dir.path().join("_data");
+        std::fs::create_dir(&mountpoint).unwrap();
+        std::fs::write(mountpoint.join("table"), "row").unwrap();
+        let long_ago = Some(Timestamp::from_nanos(1));
+        let just_now = Some(Timestamp::from_system(SystemTime::now()));
+
+        for (reserved_at, expected) in [(None, 1), (just_now, 0), (long_ago, 1)] {
+            let record = ImageVolumeRecord {
+                left_at: long_ago,
+                reserved_at,
+                ..ImageVolumeRecord::default()
+            };
+            ImageVolumeRecord::update(&mountpoint, |_| Some(record)).unwrap();
+
+            let left = read_left_volumes(vec![("name".to_owned(), mountpoint.clone())]).unwrap();
+
+            assert_eq!(left.len(), expected, "{reserved_at:?}");
+        }
+    }
 
     #[test]
     fn only_a_written_volume_of_a_slot_stays_for_its_lifetime() {

@@ -13,12 +13,13 @@ use aws_lc_rs::digest::{SHA256, digest};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 use swarm_engine::{Engine, models};
 use swarm_host::blocking::run_blocking;
 use swarm_protocol::volumes::VolumeError;
 use swarm_types::{
-    Labels, Mount, MountType, STACK_LABEL,
+    Labels, Mount, MountType, STACK_LABEL, Timestamp,
     anonymous_volumes::{
         ImageVolumeRules, KEPT_FOR_LABEL, KEPT_VOLUME_LABEL, VOLUMES_PER_SLOT_MAX, clean_target,
         is_keepable_target,
@@ -70,6 +71,8 @@ pub(in crate::executor::docker) async fn mount_image_volumes(
             continue;
         };
 
+        reserve_volume(volume.mountpoint.clone()).await?;
+
         // A volume that a running task leaves unwritten is not new.
         let is_in_use = !volume.record.ran_at.is_zero() && volume.record.left_at.is_none();
         result.has_new_volume |= !volume.is_written && !is_in_use;
@@ -82,6 +85,16 @@ pub(in crate::executor::docker) async fn mount_image_volumes(
     }
 
     Ok(result)
+}
+
+/// Keeps the volume out of the lists of left ones until its new container runs.
+async fn reserve_volume(mountpoint: PathBuf) -> Result<(), ExecutorError> {
+    let reserved_at = Some(Timestamp::from_system(SystemTime::now()));
+    let edit =
+        move |stored: Option<ImageVolumeRecord>| Some(ImageVolumeRecord { reserved_at, ..stored? });
+
+    let updated = run_blocking(move || ImageVolumeRecord::update(&mountpoint, edit)).await;
+    updated.map(drop).map_err(file_failure)
 }
 
 /// One `VOLUME` of one task.

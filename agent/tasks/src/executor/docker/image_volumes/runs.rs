@@ -177,7 +177,11 @@ fn update_record(volume: MountedVolume, event: RunEvent) -> Result<bool, VolumeE
 
 fn apply_event(record: ImageVolumeRecord, event: RunEvent, now: Timestamp) -> ImageVolumeRecord {
     match event {
-        RunEvent::Started(at) => ImageVolumeRecord { ran_at: at, left_at: None, ..record },
+        RunEvent::Started(at) => {
+            // A container that has started before the reservation is the predecessor.
+            let reserved_at = record.reserved_at.filter(|reserved_at| *reserved_at > at);
+            ImageVolumeRecord { ran_at: at, left_at: None, reserved_at, ..record }
+        }
         // A later container has used the volume.
         RunEvent::Exited(at) if at < record.ran_at => record,
         RunEvent::Exited(at) if at == record.ran_at && record.left_at.is_some() => record,
