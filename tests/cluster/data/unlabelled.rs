@@ -3,7 +3,7 @@
 use super::{constrain, deploy_database, expect_rows, idle_service};
 use crate::deployments::{TestStack, expect_exit};
 use anyhow::{Result, ensure};
-use swarm_testkit::{BUSYBOX, Cluster};
+use swarm_testkit::{BUSYBOX, Cluster, Request};
 use swarm_tests::TIMEOUT;
 use swarm_tests::services::{
     create, format_tasks, remove, service, swarm_stdout, tasks_per_host, wait_for_container,
@@ -83,6 +83,8 @@ pub(super) fn expect_refused_drain(
     stack: &TestStack<'_>,
     host: u8,
 ) -> Result<()> {
+    wait_for_reported_data(cluster, host)?;
+
     let drain = stack.swarm(&format!("node drain h{host}"))?;
     let node = cluster.node(host)?;
 
@@ -91,6 +93,20 @@ pub(super) fn expect_refused_drain(
 
     ensure!(node["Spec"]["Availability"] == "active", "the node is drained: {drain}");
     expect_exit(&drain, 1, &["--move-volumes", "--leave-data"])
+}
+
+/// Until the node has reported files, the refusal of a drain advises no move.
+fn wait_for_reported_data(cluster: &Cluster, host: u8) -> Result<()> {
+    let request = Request::get("/swarm/volume-uses").query("node", &format!("h{host}"));
+
+    cluster.until(&format!("a report of the data on h{host}"), TIMEOUT, || {
+        let uses = cluster.query(&request)?;
+        let mut listed = uses.as_array().into_iter().flatten();
+
+        let is_reported = listed.any(|used| used["Sticky"] == true && used["Unchecked"] != true);
+        ensure!(is_reported, "{uses}");
+        Ok(())
+    })
 }
 
 pub(super) fn expect_refused_scaling(
