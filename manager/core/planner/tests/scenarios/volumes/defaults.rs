@@ -229,7 +229,7 @@ fn the_label_also_frees_a_volume_that_an_adoption_has_pinned() {
 
 fn read_only(spec: &mut ServiceSpec) {
     mount("data")(spec);
-    spec.task_template.container_spec.as_mut().unwrap().mounts[0].read_only = true;
+    spec.task_template.container_spec.as_mut().expect("a container").mounts[0].read_only = true;
 }
 
 #[test]
