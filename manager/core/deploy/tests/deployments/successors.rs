@@ -169,5 +169,5 @@ fn a_moved_port_stays_with_a_service_that_works() {
 }
 
 fn count_ports(world: &World, name: &str) -> usize {
-    world.state.service_named(name).unwrap().current.spec.claimed_ports().count()
+    world.state.service_named(name).expect("it exists").current.spec.claimed_ports().count()
 }
