@@ -46,11 +46,10 @@ pub(crate) async fn wait_until_applied(settings: &[Setting], cli: &Cli) -> CliRe
     // In a busy cluster some node is always configuring a later change.
     let mut applied = BTreeSet::new();
     let result = poll(APPLY_TIMEOUT, async || {
-        let nodes: Option<Vec<NodeSettingsProgress>> =
-            cli.api.find(paths::READ_SETTINGS_PROGRESS).await?;
+        let nodes = read_progress(cli).await?;
 
         let mut unapplied = UnappliedNodes::default();
-        for node in nodes.iter().flatten() {
+        for node in &nodes {
             for &setting in settings {
                 let Some(status) = setting.status_of(node) else { continue };
                 if status.phase == SettingPhase::Applied {
@@ -82,6 +81,16 @@ pub(crate) async fn wait_until_applied(settings: &[Setting], cli: &Cli) -> CliRe
         return Err(explain_stored(&unapplied.to_error()));
     }
     Ok(())
+}
+
+/// Returns no nodes if the server lacks the endpoint. The port for users then responds with 403.
+async fn read_progress(cli: &Cli) -> CliResult<Vec<NodeSettingsProgress>> {
+    let Some(text) = cli.api.find_permitted_text(paths::READ_SETTINGS_PROGRESS).await? else {
+        return Ok(Vec::new());
+    };
+
+    serde_json::from_str(&text)
+        .map_err(|error| CliError::new(format!("Error reading JSON: {error}")))
 }
 
 fn explain_stored(error: &CliError) -> CliError {

@@ -63,3 +63,19 @@ fn an_update_waits_only_for_the_settings_of_its_flags() {
         assert_eq!((run.code, count_polls(&daemon)), (0, polls), "{flags}: {run:?}");
     }
 }
+
+#[test]
+fn an_update_does_not_wait_for_a_server_without_the_endpoint() {
+    for status in [403, 404] {
+        let daemon = FakeDaemon::new(move |request| match request.route.as_str() {
+            "GET /swarm" => Some((200, swarm().to_string())),
+            "GET /nodes" => Some((200, json!([]).to_string())),
+            PROGRESS => Some((status, json!({"message": "not supported"}).to_string())),
+            _ => Some((200, json!({}).to_string())),
+        });
+
+        let run = daemon.run("update --proxy=on");
+
+        assert_eq!((run.code, count_polls(&daemon)), (0, 1), "{status}: {run:?}");
+    }
+}
