@@ -6,6 +6,7 @@
 use super::{
     mounts::{accepts_loss, spec_claims, written},
     records::{VolumeRecords, is_of_stack},
+    users::UserIndex,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -109,6 +110,16 @@ pub fn check_sole_writers(
     stored: Option<&Service>,
     spec: &ServiceSpec,
 ) -> Result<(), SecondWriterError> {
+    check_writers(state, state, stored, spec)
+}
+
+/// `before` still has the services whose place `spec` takes in `state`.
+fn check_writers(
+    before: &State,
+    state: &State,
+    stored: Option<&Service>,
+    spec: &ServiceSpec,
+) -> Result<(), SecondWriterError> {
     // A job only visits data.
     let owner = state.primary_of(spec).map_or(spec, |primary| &primary.current.spec);
     if spec.mode.is_job() || allows_any_writer(spec) || allows_any_writer(owner) {
@@ -120,7 +131,8 @@ pub fn check_sole_writers(
         state.sidecars_of(spec).map(|sidecar| (&*sidecar.current.spec, Some(sidecar.id)));
     let own = (spec, stored.map(|service| service.id));
 
-    let check = WriterCheck { records: VolumeRecords::new(state), stored, spec, owner };
+    let records = VolumeRecords::new(state);
+    let check = WriterCheck { records, earlier_users: UserIndex::new(before), stored, spec, owner };
     for (mounting, id) in sidecars.chain([own]) {
         if allows_any_writer(mounting) {
             continue;
@@ -155,7 +167,7 @@ pub fn check_takeover(
 
     for service in changed.iter().filter_map(|id| outcome.service(*id)) {
         let stored = before.service(service.id).map(|stored| &**stored);
-        check_sole_writers(&outcome, stored, &service.current.spec)?;
+        check_writers(before, &outcome, stored, &service.current.spec)?;
     }
 
     Ok(())
@@ -167,6 +179,8 @@ fn allows_any_writer(spec: &ServiceSpec) -> bool {
 
 struct WriterCheck<'a> {
     records: VolumeRecords<'a>,
+    /// Includes the services that the same file removes, or whose mount it drops.
+    earlier_users: UserIndex<'a>,
     stored: Option<&'a Service>,
     spec: &'a ServiceSpec,
     /// The primary if `spec` is a sidecar, and otherwise `spec`.
@@ -217,7 +231,7 @@ impl WriterCheck<'_> {
         }
 
         let volume = name.to_owned();
-        match self.find_new_concurrency(name, claim) {
+        match self.find_new_concurrency(name, copy, claim) {
             None => Ok(()),
             Some(Concurrency::StartFirst) => {
                 Err(SecondWriterError::StartFirst { service, volume, host, filling })
@@ -339,7 +353,24 @@ impl WriterCheck<'_> {
         })
     }
 
-    fn find_new_concurrency(&self, name: &str, claim: DataClaim<'_>) -> Option<Concurrency> {
+    /// Whether the service takes over from writers that have all run one task at a time.
+    fn replaces_lone_writers(&self, name: &str, copy: &VolumeCopy) -> bool {
+        let replaced = Vec::from_iter(self.earlier_users.of(name).iter().filter(|user| {
+            user.is_writer
+                && user.is_stored
+                && copy.slots.contains_key(&user.spec.name)
+                && self.is_former_user(name, &user.spec.name)
+        }));
+
+        !replaced.is_empty() && replaced.iter().all(|user| Concurrency::list(user.spec).is_empty())
+    }
+
+    fn find_new_concurrency(
+        &self,
+        name: &str,
+        copy: &VolumeCopy,
+        claim: DataClaim<'_>,
+    ) -> Option<Concurrency> {
         // A sidecar has no count of its own.
         if is_sidecar(&self.spec.labels) {
             return None;
@@ -352,7 +383,8 @@ impl WriterCheck<'_> {
 
         let old = match self.stored {
             Some(stored) if had_mount => Concurrency::list(&stored.current.spec),
-            // The service returns after `stack rm`, or adds the mount. It keeps its order.
+            _ if self.replaces_lone_writers(name, copy) => Vec::new(),
+            // The record has no order, and the same file must work again after `stack rm`.
             _ => vec![Concurrency::StartFirst],
         };
         let had_replicas =

@@ -335,6 +335,24 @@ fn a_file_adds_replicas_beside_the_writer_and_not_in_its_place() {
 }
 
 #[test]
+fn a_rename_keeps_start_first_and_does_not_add_it() {
+    let overlapping =
+        World::with_nodes(3).service_with("db", 1, both(mount("data"), start_first)).settled();
+
+    for (mut world, is_refused) in [(filled(), true), (overlapping, false)] {
+        observe(&mut world, "data", CopyCondition::Present, false);
+        let (id, changes) = copy_service(&mut world, start_first);
+        let after = world.state.preview_changes(changes);
+
+        let verdict = check_takeover(&world.state, &after, &[id], &[world.get("db").id].into());
+
+        let refusal = verdict.err().map(|error| error.to_string()).unwrap_or_default();
+        assert_eq!(refusal.contains("keep stop-first"), is_refused, "{refusal}");
+        assert_eq!(refusal.is_empty(), !is_refused, "{refusal}");
+    }
+}
+
+#[test]
 fn a_mount_that_passes_to_another_service_keeps_its_one_replica() {
     let mut world = filled();
     let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
