@@ -4,7 +4,7 @@
 //! the site down, so the update rolls back. That of `db` pauses, because the new version may have
 //! converted its files.
 
-use crate::revisions::is_same_revision;
+use crate::revisions::{is_same_revision, is_same_spec};
 use swarm_data::volumes::has_lasting_data;
 use swarm_specs::predicates::{active_update_config, last_end};
 use swarm_state::{Service, State};
@@ -31,7 +31,7 @@ pub fn failure_action(state: &State, service: &Service) -> FailureAction {
     let is_update = !service.is_rolled_back() && service.canary.is_none();
     let should_roll_back = is_update
         && may_roll_back(service)
-        && !has_lasting_data(state, service)
+        && !may_have_converted_data(state, service)
         && !ends_by_itself(state, service)
         && !has_previous_spec_failed(state, service);
     if should_roll_back { FailureAction::Rollback } else { FailureAction::Pause }
@@ -43,7 +43,7 @@ pub fn pauses_for_data(state: &State, service: &Service) -> bool {
     named_failure_action(service).is_none()
         && !service.is_rolled_back()
         && may_roll_back(service)
-        && has_lasting_data(state, service)
+        && may_have_converted_data(state, service)
 }
 
 /// Whether a failure would roll the update back, although its spec names no action.
@@ -80,6 +80,36 @@ pub fn may_roll_back(service: &Service) -> bool {
 /// Returns the action in the configuration of the running rollback, or else in that of an update.
 pub(crate) fn named_failure_action(service: &Service) -> Option<FailureAction> {
     active_update_config(service)?.failure_action
+}
+
+/// Whether the previous spec has other routes than the current one.
+pub(crate) fn has_changed_routes(service: &Service) -> bool {
+    let Some(previous) = &service.previous else { return false };
+
+    let [former, current] = [previous, &service.current]
+        .map(|stored| stored.spec.labels.iter().filter(|(name, _)| is_request_label(name)));
+    !former.eq(current)
+}
+
+/// The same program runs before and after a change of the routes alone.
+fn may_have_converted_data(state: &State, service: &Service) -> bool {
+    has_lasting_data(state, service) && !has_changed_only_routes(service)
+}
+
+fn has_changed_only_routes(service: &Service) -> bool {
+    let Some(previous) = &service.previous else { return false };
+    let current = &service.current;
+    if !has_changed_routes(service) || previous.payload_versions != current.payload_versions {
+        return false;
+    }
+
+    is_same_spec(&without_routes(&previous.spec), &without_routes(&current.spec))
+}
+
+fn without_routes(spec: &ServiceSpec) -> ServiceSpec {
+    let mut rest = spec.clone();
+    rest.labels.retain(|name, _| !is_request_label(name));
+    rest
 }
 
 /// Whether the service is no server, and a task has exited with 0. A migration that is written as a

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use swarm_specs::{port_rule, service_status::service_status};
 use swarm_state::Task;
 use swarm_types::{
-    FailureAction, TaskState, TaskStatus, UpdateOrder, readiness::READY_TIMEOUT_LABEL,
+    FailureAction, Mount, MountType, ROUTE_LABEL, ServiceSpec, TaskState, TaskStatus, UpdateOrder,
+    readiness::{PortRule, READY_TIMEOUT_LABEL},
 };
 
 type Action = fn(&mut World);
@@ -160,4 +161,90 @@ fn a_spec_whose_task_does_not_listen_is_no_target_of_a_rollback() {
 
     let previous = world.get("web").previous.as_ref().expect("an update keeps one");
     assert_eq!(previous.template, working);
+}
+
+fn miss_routed_port(status: TaskStatus) -> TaskStatus {
+    let rule = PortRule { routed: [81].into(), ..PortRule::default() };
+    let listening = rule.judge(&[([0; 4], 80).into()].into());
+    TaskStatus { listening: Some(Box::new(listening)), ..status }
+}
+
+/// The route of `web` has changed from 80 to 81, on which its task does not listen.
+fn with_wrong_route(edit: fn(&mut ServiceSpec)) -> World {
+    let mut world = World::with_nodes(1)
+        .service_with("web", 1, |spec| {
+            label(ROUTE_LABEL, "web.test:80")(spec);
+            edit(spec);
+        })
+        .settled();
+    world.advance(3600);
+
+    world.update("web", label(ROUTE_LABEL, "web.test:81"));
+    world.settle_for(1);
+    report(&mut world, "web.1", miss_routed_port);
+    world
+}
+
+fn route_of(world: &World) -> &str {
+    &world.get("web").current.spec.labels[ROUTE_LABEL]
+}
+
+#[test]
+fn a_route_to_a_closed_port_rolls_back_and_replaces_no_task() {
+    let edits: [fn(&mut ServiceSpec); 2] = [
+        |_| {},
+        |spec| {
+            let (source, target) = ("data".to_owned(), "/data".to_owned());
+            let mount = Mount { kind: MountType::Volume, source, target, ..Mount::default() };
+            spec.task_template.container_spec.get_or_insert_default().mounts.push(mount);
+        },
+    ];
+    for edit in edits {
+        let mut world = with_wrong_route(edit);
+        let task = world.newest("web.1").id;
+
+        world.settle_for(609);
+        assert_eq!(world.update_status("web"), "updating: update in progress");
+        world.settle_for(1);
+
+        assert_eq!(
+            world.update_status("web"),
+            "rollback_started: update rolled back because a task listens on 80, not on 81"
+        );
+        assert_eq!((route_of(&world), world.newest("web.1").id), ("web.test:80", task));
+    }
+}
+
+#[test]
+fn a_route_stays_if_its_port_opens_in_time() {
+    let mut world = with_wrong_route(|_| {});
+    world.settle_for(100);
+
+    report(&mut world, "web.1", open_port);
+    world.settle_for(700);
+
+    assert_eq!(world.update_status("web"), "completed: update completed");
+    assert_eq!(route_of(&world), "web.test:81");
+}
+
+#[test]
+fn a_second_wrong_route_returns_to_the_one_that_has_worked() {
+    let mut world = with_wrong_route(|_| {});
+    world.settle_for(100);
+
+    world.update("web", label(ROUTE_LABEL, "other.test:81"));
+    world.settle_for(700);
+
+    assert_eq!(route_of(&world), "web.test:80");
+}
+
+#[test]
+fn a_wrong_route_stays_if_the_spec_names_a_pause() {
+    let mut world = with_wrong_route(|spec| {
+        spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Pause);
+    });
+
+    world.settle_for(700);
+
+    assert_eq!(route_of(&world), "web.test:81");
 }

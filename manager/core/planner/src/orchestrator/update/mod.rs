@@ -10,5 +10,6 @@ pub(super) mod canary;
 mod dependencies;
 mod late_tasks;
 pub(super) mod progress;
+mod routes;
 mod sidecar_crashes;
 pub(super) mod verdict;

@@ -2,6 +2,7 @@
 
 use super::{
     late_tasks::awaits_late_task,
+    routes::{RouteVerdict, has_broken_route, judge_routes},
     verdict::{
         FailureReason, complete_update, count_outdated, early_exit_reason, overdue_reason,
         pause_or_roll_back, start_update,
@@ -27,8 +28,8 @@ use swarm_specs::predicates::{awaits_verdict, is_created_by_update};
 use swarm_state::Service;
 use swarm_types::Timestamp;
 
-/// Starts an update if a slot is outdated, and ends the replacements whose new task runs. It
-/// precedes the beginning of further ones.
+/// Starts an update if a slot is outdated or a new route does not work, and ends the replacements
+/// whose new task runs. It precedes the beginning of further ones.
 pub(crate) fn advance_update(
     pass: &mut ServicePass<'_, '_>,
     reconciled: &BTreeSet<SlotKey>,
@@ -44,6 +45,10 @@ pub(crate) fn advance_update(
         if !service.is_updating()
             && reconciled.iter().all(|key| remaining_work(pass, *key, &service).is_none())
         {
+            if has_broken_route(pass) {
+                let slots = pass.all_slots().len();
+                start_update(pass, slots);
+            }
             return Progress::Complete;
         }
         match count_outdated(pass) {
@@ -84,6 +89,14 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
     }
 
     let settings = UpdateSettings::of(&service);
+    let awaits_route = match judge_routes(pass, settings) {
+        RouteVerdict::Served => false,
+        RouteVerdict::Pending => true,
+        RouteVerdict::Failed(text) => {
+            return pause_or_roll_back(pass, &FailureReason::without_task(text));
+        }
+    };
+
     let slots = Vec::from_iter(
         pass.all_slots().into_iter().filter_map(|key| inspect_slot(pass, key, &service, settings)),
     );
@@ -94,7 +107,7 @@ pub(crate) fn judge_update(pass: &mut ServicePass<'_, '_>) {
         // A slot that keeps its old task prevents completion, regardless of the tolerated failures.
         Some(reason) => pause_or_roll_back(pass, &reason),
         None => {
-            let is_open = is_open || awaits_late_task(pass, settings);
+            let is_open = is_open || awaits_route || awaits_late_task(pass, settings);
             complete_after_monitor(pass, is_open, settings);
         }
     }
