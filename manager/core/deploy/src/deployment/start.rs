@@ -79,6 +79,7 @@ pub fn start_deployment(
         .flat_map(|old| old.revisions.clone());
     let mut history = History::new(state, name, entries.collect());
     let drift = history.record_drift(|| live_outcome(state, name), ids);
+    let good_drift = if drift == history.last_good() { drift } else { None };
 
     let pruned = stack_services(state, name)
         .filter(|live| revision.service(&live.current.spec.name).is_none());
@@ -86,7 +87,8 @@ pub fn start_deployment(
 
     let revision = without_canaries(state, revision, &options.services);
     let target = history.record(revision, &options.created_by, options.restores, now);
-    let fallback = drift.or(history.last_good()).filter(|id| {
+    // Without a good revision, a return to what ran still takes the working services back.
+    let fallback = good_drift.or(history.last_good()).or(drift).filter(|id| {
         options.rollback == RollbackScope::Stack && *id != target && history.contains(*id)
     });
     let (revisions, mut changes) = history.finish(fallback);
@@ -161,13 +163,15 @@ pub(super) fn new_step(state: &State, earlier: Option<&Stack>, name: &str) -> De
     }
 }
 
-/// Judges the services that other clients have deployed.
+/// Judges the services that other clients have deployed. A spec whose first task still starts has
+/// proved nothing, and the new deployment ends the wait for it.
 fn live_outcome(state: &State, stack: &str) -> Outcome {
     let services = stack_services(state, stack).filter(|service| service.job.is_none());
-    let mut observations =
-        services.map(|service| Observation::of(state, service, Timestamp::default()));
+    let observations = Vec::from_iter(
+        services.map(|service| Observation::of(state, service, Timestamp::default())),
+    );
 
-    let has_failed = observations.any(|observed| match observed.service.canary {
+    let has_failed = observations.iter().any(|observed| match observed.service.canary {
         Some(_) => {
             observed.desired > 0
                 && !state
@@ -179,6 +183,15 @@ fn live_outcome(state: &State, stack: &str) -> Outcome {
         // A wrong port looks like a slow start until its timeout.
         None => !observed.is_starting() || observed.unready.iter().any(|task| task.awaits_port()),
     });
+    let is_unproven = observations.iter().any(|observed| {
+        observed.service.canary.is_none() && observed.ready == 0 && observed.desired > 0
+    });
 
-    if has_failed { Outcome::Failed } else { Outcome::Succeeded }
+    if has_failed {
+        Outcome::Failed
+    } else if is_unproven {
+        Outcome::Superseded
+    } else {
+        Outcome::Succeeded
+    }
 }

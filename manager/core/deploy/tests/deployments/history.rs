@@ -124,3 +124,32 @@ fn an_outside_change_that_does_not_listen_is_no_target_of_a_rollback() {
     assert_eq!(lines(&world)[1], "2 bob failed: changed web outside a stack deployment");
     assert_eq!(default_target(&world), Some(1));
 }
+
+#[test]
+fn an_outside_change_whose_task_still_starts_is_no_target_of_a_rollback() {
+    for seconds in [0, 20] {
+        let mut world = World::deployed("web=1");
+        world.update("web=stuck");
+        world.run_for(seconds);
+
+        assert_eq!(world.deploy("web=2"), "succeeded");
+
+        assert_eq!(lines(&world)[1], "2 bob superseded: changed web outside a stack deployment");
+        assert_eq!(default_target(&world), Some(1));
+    }
+}
+
+#[test]
+fn a_failed_deployment_returns_past_an_outside_change_that_has_not_worked() {
+    for image in ["deaf", "stuck"] {
+        let mut world = World::deployed("web=1");
+        world.update(&format!("web={image}"));
+        world.run_for(20);
+
+        world.start("web=bad pauses", Stack);
+        let verdict = world.finish();
+
+        assert!(verdict.starts_with("rolled back"), "{image}: {verdict}");
+        assert_eq!(world.running("web"), ["1"], "{image}");
+    }
+}
