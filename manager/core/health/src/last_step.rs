@@ -29,3 +29,16 @@ pub(crate) fn find_failed_stack<'a>(state: &'a State, service: &Service) -> Opti
         && !service.revision.created_by.is_empty();
     if is_deployed && !has_later_client { Some(stack) } else { None }
 }
+
+/// Whether a failed deployment has cancelled the job, and its stack works again without it. Another
+/// run would migrate the data for a release that no longer runs.
+pub(crate) fn is_abandoned_job(state: &State, service: &Service) -> bool {
+    if !service.is_cancelled() || find_last_step(state, service).is_some() {
+        return false;
+    }
+
+    let stack = stack_of(&service.current.spec.labels).and_then(|name| state.stacks().named(name));
+    stack.is_some_and(|stack| {
+        matches!(stack.deployment.outcome, Outcome::Succeeded | Outcome::RolledBack)
+    })
+}

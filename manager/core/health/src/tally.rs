@@ -2,6 +2,7 @@
 //! most summaries need, so they share it.
 
 use crate::{
+    last_step::is_abandoned_job,
     progress::{find_failed_change, find_failed_start},
     relapses::is_relapsing,
     slots::{
@@ -198,7 +199,13 @@ impl Tally {
             Some(FaultKind::Slow) => find_failed_start(view, service, &slow, now),
             Some(_) => None,
         };
-        counts.health = counts.rate_health(service);
+
+        let has_ended_badly = counts.has_error() && counts.running == 0;
+        counts.health = if has_ended_badly && is_abandoned_job(state, service) {
+            Health::Stopped
+        } else {
+            counts.rate_health(service)
+        };
         self.services.insert(service.id, counts);
     }
 }

@@ -171,3 +171,27 @@ fn a_paused_rollback_of_a_service_is_advised_only_once_it_can_resume() {
     world.run_for(600);
     assert_eq!(commands(&world), ["swarm service rollback web"]);
 }
+
+#[test]
+fn a_failed_migration_is_no_problem_after_the_rollback() {
+    let mut world = World::deployed("migrate=1 job once; web=1 completed:migrate");
+    assert!(world.deploy("migrate=bad job once; web=2 completed:migrate").starts_with("failed"));
+    assert!(world.problems(&world.view()).iter().any(|problem| problem.check == "tasks"));
+
+    world.roll_back();
+
+    assert_eq!(world.finish(), "succeeded");
+    assert_eq!(repairs(&world), []);
+}
+
+#[test]
+fn the_cause_of_a_rollback_does_not_repeat_its_title() {
+    let mut world = World::deployed("web=1");
+    world.keep_no_history();
+    world.update("web=bad");
+
+    world.run_for(60);
+
+    let problems = world.problems(&world.view());
+    assert!(!problems[0].cause.contains("rolled back"), "{problems:?}");
+}

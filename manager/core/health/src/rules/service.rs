@@ -290,7 +290,10 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
 
 /// The title of the problem already says that the update was rolled back.
 fn describe_status(inputs: &Observations<'_>, message: &str) -> String {
-    let reason = message.strip_prefix("update rolled back because ").unwrap_or(message);
+    let openings =
+        ["update rolled back because ", "update rolled back due to ", "update rolled back "];
+    let reason =
+        openings.into_iter().find_map(|start| message.strip_prefix(start)).unwrap_or(message);
     to_redacted_sentence(inputs.view, reason)
 }
 
