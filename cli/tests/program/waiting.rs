@@ -76,6 +76,17 @@ fn the_wait_shows_each_cause_that_the_bars_lack() {
 }
 
 #[test]
+fn a_task_that_waits_again_has_not_failed() {
+    let verifying = verdict("updating", "verifying", "Waiting 5 seconds");
+    let cluster = ScriptedCluster::with_verdicts(&[verifying, starting(), success("done")]);
+
+    let run = cluster.serve().run(UPDATE);
+
+    let expected = format!("verify: its tasks are not ready\n{CONVERGED}");
+    assert!(run.out.ends_with(&expected), "{run:?}");
+}
+
+#[test]
 fn the_verdict_decides_whatever_the_tasks_show() {
     let mut exited = success("done");
     exited["Message"] = "Tasks have exited with 0, as intended".into();

@@ -296,6 +296,10 @@ impl<'a> ServiceWait<'a> {
                 ("verify", progress.message.as_str())
             }
             Some(NoNode) if progress.desired == 0 => ("verify", progress.message.as_str()),
+            // A new route makes a running task wait for its port.
+            Some(Starting) if earlier == Some(Verifying) && progress.failed_task.is_none() => {
+                ("verify", progress.message.as_str())
+            }
             Some(_) if earlier == Some(Verifying) => ("verify", "Detected task failure"),
             _ => return,
         };
