@@ -189,7 +189,7 @@ pub struct UpdateStatus {
     /// The leader has rolled back a canary by itself. Docker does not have this field.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub is_canary_rollback: bool,
-    /// The message with which a completed rollback began. Only the managers read it.
+    /// Why an automatic rollback began, such as `because …`. Only the managers read it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rollback_reason: String,
 }

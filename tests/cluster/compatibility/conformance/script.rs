@@ -10,7 +10,7 @@
 //!   compared.
 //! - `let NAME = STEP => POINTER`: stores part of a JSON response as `$NAME` for later steps of the
 //!   case.
-//! - `must_differ REASON: STEP`: our result differs on purpose, and must differ.
+//! - `otherwise REASON: STEP`: our result differs on purpose, and must differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use super::{
     needs::{BackupDemand, CoverageGap, DataSite, MountNeed, judge_image_volume},
     pauses::{BackupClaim, DataClaims, PauseTerms, SpecAuthor, agree_on_pause},
     shared_storage::choose_readers,
+    uncovered::UncoveredData,
     unmounted::list_unmounted,
 };
 use crate::volumes::{
@@ -93,15 +94,6 @@ impl DumpCommand {
     pub(super) fn awaits_restart(&self, state: &State) -> bool {
         state.task(self.task).is_some_and(|task| task.status.is_restarting())
     }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UncoveredData {
-    /// The name of an anonymous volume is `SERVICE:TARGET`.
-    pub location: DataLocation,
-    pub gap: CoverageGap,
-    /// The services whose mounts have this gap.
-    pub services: BTreeSet<ServiceId>,
 }
 
 impl Coverage {

@@ -51,6 +51,7 @@ mod shared_storage;
 mod sources;
 mod steps;
 mod turns;
+mod uncovered;
 mod unmounted;
 
 pub use bounds::{ProgressWatch, WorkKind, WorkVerdict};
@@ -58,7 +59,7 @@ pub use commands::{
     BackupError, ForgetScope, accept_shrinkage, check_backup_spec, disable, enable, forget_backups,
     plan_after_restore, request_run,
 };
-pub use coverage::{Coverage, CoveredData, DumpCommand, UncoveredData};
+pub use coverage::{Coverage, CoveredData, DumpCommand};
 pub use deletions::record_deletion_effect;
 pub use expiry::may_shorten_retention;
 pub use first_run::plan_first_run;
@@ -82,3 +83,4 @@ pub use steps::{
     BackupStep, QUEUE_NOTICE, StepAction, VERIFICATION_PARTS, find_long_waits, next_steps,
 };
 pub use turns::RunningStep;
+pub use uncovered::UncoveredData;

@@ -3,7 +3,7 @@
 //! For example, `web` has no replicas, and mounts the NFS volume `uploads`. The server has its files
 //! already, but no node has a volume from which a backup could read them.
 
-use super::{coverage::UncoveredData, needs::CoverageGap};
+use super::{needs::CoverageGap, uncovered::UncoveredData};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_state::{DataLocation, State};
 use swarm_types::{

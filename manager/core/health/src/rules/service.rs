@@ -42,30 +42,27 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
         (None, None) => None,
     };
     let of_update = describe_update(inputs, service);
-    let problem = match (of_tasks, of_update) {
+    match (of_tasks, of_update) {
         (Some(tasks), Some(update)) if tasks.severity >= update.severity => {
-            Some(Problem { cause: format!("{} {}.", tasks.cause, update.title), ..tasks })
+            let cause = format!("{} {}.", tasks.cause, update.title);
+            Some(Problem { cause: explain_pause(&inputs.view.state, service, cause), ..tasks })
         }
         (None, Some(update)) if !lacks_node => Some(Problem { is_update_only: true, ..update }),
         (_, Some(update)) => Some(update),
         (Some(tasks), None) => Some(tasks),
         (None, None) if lacks_node => Some(describe_missing_node(inputs, service, tally)),
         (None, None) => None,
-    };
-    Some(explain_pause(&inputs.view.state, service, problem?))
+    }
 }
 
-/// The action may be a rollback, so the operator must learn why the cluster has not dared it.
-fn explain_pause(state: &State, service: &Service, problem: Problem) -> Problem {
-    if !service.is_paused() || !pauses_for_data(state, service) {
-        return problem;
+/// The action may be a rollback, so the operator must learn why the cluster has not dared it. The
+/// message of the update says that too.
+fn explain_pause(state: &State, service: &Service, cause: String) -> String {
+    if service.is_paused() && pauses_for_data(state, service) {
+        format!("{cause} {}", to_sentence(PAUSE_FOR_DATA))
+    } else {
+        cause
     }
-
-    // The cause may quote the status of the update.
-    if problem.cause.contains(PAUSE_FOR_DATA) {
-        return problem;
-    }
-    Problem { cause: format!("{} {}", problem.cause, to_sentence(PAUSE_FOR_DATA)), ..problem }
 }
 
 fn describe_fault(
@@ -260,15 +257,17 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
     let failed = failed.as_deref();
     let cause = match failed {
         Some(task) => {
-            Reason::of_fault(&inputs.view.state, task, inputs.now).to_sentence(inputs.view)
+            let reason = Reason::of_fault(&inputs.view.state, task, inputs.now);
+            explain_pause(&inputs.view.state, service, reason.to_sentence(inputs.view))
         }
         None if !update.rollback_reason.is_empty() => {
-            describe_status(inputs, &update.rollback_reason)
+            let text = format!("the new spec was given up {}", update.rollback_reason);
+            to_redacted_sentence(inputs.view, &text)
         }
         None if update.state == UpdateState::RollbackCompleted && !update.is_canary_rollback => {
             "A new task failed, or did not start in time.".to_owned()
         }
-        None => describe_status(inputs, &update.message),
+        None => to_redacted_sentence(inputs.view, &update.message),
     };
 
     let since = update.started_at.unwrap_or(service.updated_at);
@@ -286,15 +285,6 @@ fn describe_update(inputs: &Observations<'_>, service: &Service) -> Option<Probl
         )
     };
     Some(offer_rollback(problem, RollbackOffer::of_service(inputs, service)))
-}
-
-/// The title of the problem already says that the update was rolled back.
-fn describe_status(inputs: &Observations<'_>, message: &str) -> String {
-    let openings =
-        ["update rolled back because ", "update rolled back due to ", "update rolled back "];
-    let reason =
-        openings.into_iter().find_map(|start| message.strip_prefix(start)).unwrap_or(message);
-    to_redacted_sentence(inputs.view, reason)
 }
 
 /// Whether the leader has recently rolled the service back by itself, and no client has reacted.

@@ -200,6 +200,7 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &Failur
                     format!("update rolled back {reason}"),
                     now,
                 );
+                service.update.get_or_insert_default().rollback_reason.clone_from(reason);
             }
             None if rolling_back => set_status(
                 service,
@@ -298,12 +299,13 @@ pub(super) fn complete_update(pass: &mut ServicePass<'_, '_>) {
 
 fn set_status(service: &mut Service, state: UpdateState, message: String, now: Timestamp) {
     let status = service.update.get_or_insert_with(UpdateStatus::default);
-    let former_message = std::mem::replace(&mut status.message, message);
 
     // Docker's text for the end of a rollback has no cause, and a stopped task does not say that it
     // was late or lacked a port.
-    status.rollback_reason =
-        if state == UpdateState::RollbackCompleted { former_message } else { String::new() };
+    if state != UpdateState::RollbackCompleted {
+        status.rollback_reason.clear();
+    }
+    status.message = message;
     status.state = state;
     status.failed_task = None;
     status.is_canary_rollback = false;
