@@ -219,10 +219,15 @@ fn complete_after_monitor(pass: &mut ServicePass<'_, '_>, open: bool, settings: 
     if rollout.last_slot_done.is_zero() {
         set_last_slot_done(pass, now);
         pass.planning.dirty_set.mark_at(now.after(period), pass.id, None);
-    } else if now >= rollout.last_slot_done.after(period) {
+        return;
+    }
+
+    // No agent could report a crash while the cluster had no leader.
+    let monitor_end = rollout.last_slot_done.max(pass.planning.leader_since).after(period);
+    if now >= monitor_end {
         complete_update(pass);
     } else {
-        pass.planning.dirty_set.mark_at(rollout.last_slot_done.after(period), pass.id, None);
+        pass.planning.dirty_set.mark_at(monitor_end, pass.id, None);
     }
 }
 
