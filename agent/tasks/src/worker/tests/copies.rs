@@ -225,7 +225,8 @@ async fn the_copy_of_a_task_that_the_managers_reject_is_empty_only_after_its_sto
         fixture.engine.set_volume_writes(NAME, last_writes);
         fixture.engine.state().stop_hangs = false;
 
-        assert_eq!(report_after(&fixture, 1000).await, Some(expected));
+        // This engine sends no event, so the next list shows the stop.
+        assert_eq!(report_after(&fixture, 60_000).await, Some(expected));
     }
 }
 
