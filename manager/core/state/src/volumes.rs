@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 use swarm_types::{
-    Mount, NodeId, ServiceId, Timestamp, Version, VolumeId, VolumeMoveId,
+    Mount, NodeId, ServiceId, Timestamp, UpdateOrder, Version, VolumeId, VolumeMoveId,
     anonymous_volumes::ImageVolumeHome, claims::CopyCondition, volumes::MovePhase,
 };
 
@@ -43,6 +43,10 @@ pub struct Volume {
     /// Such a record stands for no volume of the engine, and has no copies.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub image_homes: BTreeMap<u64, ImageVolumeHome>,
+    /// The last order of each writer that a copy lists, by the name of its service. It is
+    /// `StartFirst` if the updates or the rollbacks have that order.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub writer_orders: BTreeMap<String, UpdateOrder>,
 }
 
 /// The mount of an anonymous volume in its slot. No spec has it, because only the node knows the
@@ -281,6 +285,7 @@ impl Volume {
             move_id: None,
             anonymous: None,
             image_homes: BTreeMap::new(),
+            writer_orders: BTreeMap::new(),
         }
     }
 

@@ -261,6 +261,7 @@ impl<'a> VolumeRecords<'a> {
         for name in slot_data(self.state, task.spec, task.slot) {
             self.record(&name, task, node, now);
             self.record_label(&name, task);
+            self.record_writer_order(&name, task);
             self.drop_removed_slots(&name, task, node);
 
             // The node may fail before it reports the task's files.
@@ -295,6 +296,7 @@ impl<'a> VolumeRecords<'a> {
                     is_changed |= self.record(&name, task, node, now);
                 }
                 is_changed |= self.record_label(&name, task);
+                is_changed |= self.record_writer_order(&name, task);
                 is_changed |= self.record_start(&name, task, node);
                 is_changed |= self.release_rejected_slot(&name, task, node, tasks);
                 is_changed |= self.drop_removed_slots(&name, task, node);

@@ -4,7 +4,7 @@
 //! directory, and two would start empty on other nodes. A label must first say which is meant.
 
 use super::{
-    mounts::{accepts_loss, spec_claims, written},
+    mounts::{accepts_loss, owner_of, slot_claims, spec_claims, written},
     records::{VolumeRecords, is_of_stack},
     users::UserIndex,
 };
@@ -12,9 +12,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_state::{Change, CopyState, Object, Service, State, Volume, VolumeCopy};
+use swarm_state::{Change, CopyState, Object, Service, State, Task, Volume, VolumeCopy};
 use swarm_types::{
-    ServiceId, ServiceSpec, UpdateOrder,
+    NodeId, ServiceId, ServiceSpec, UpdateOrder,
     access::stack_of,
     autoscale::AutoscalePolicy,
     claims::{CopyCondition, DISPOSABLE_LABEL, DataClaim, concurrent_slots, is_host_path},
@@ -95,13 +95,51 @@ impl Concurrency {
         if AutoscalePolicy::of(spec).is_some_and(|policy| policy.max > 1) {
             causes.push(Self::Autoscaling);
         }
-
-        let mut configs = spec.update_config.iter().chain(&spec.rollback_config);
-        if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
+        if writer_order(spec) == UpdateOrder::StartFirst {
             causes.push(Self::StartFirst);
         }
         causes
     }
+}
+
+/// Returns `StartFirst` if an update or a rollback lets two tasks of a slot overlap.
+fn writer_order(spec: &ServiceSpec) -> UpdateOrder {
+    let mut configs = spec.update_config.iter().chain(&spec.rollback_config);
+    if configs.any(|config| config.order == Some(UpdateOrder::StartFirst)) {
+        UpdateOrder::StartFirst
+    } else {
+        UpdateOrder::StopFirst
+    }
+}
+
+impl VolumeRecords<'_> {
+    /// Keeps the order of the task's service for the time after its removal. Returns whether the
+    /// record changed.
+    pub(super) fn record_writer_order(&mut self, name: &str, task: &Task) -> bool {
+        let state = self.state;
+        let Some(owner) = task.service_id.and_then(|id| owner_of(state, id)) else { return false };
+        let Some(volume) = self.get(name) else { return false };
+
+        let spec = &owner.current.spec;
+        let order = writer_order(spec);
+        if spec.mode.is_job() || volume.writer_orders.get(&spec.name) == Some(&order) {
+            return false;
+        }
+
+        let is_writer = written(slot_claims(state, task.spec, task.slot)).contains(name);
+        if !is_writer || !is_listed(&volume.copies, &spec.name) {
+            return false;
+        }
+
+        let Volume { copies, writer_orders, .. } = self.edit(name);
+        writer_orders.retain(|service, _| is_listed(copies, service));
+        writer_orders.insert(spec.name.clone(), order);
+        true
+    }
+}
+
+fn is_listed(copies: &BTreeMap<NodeId, VolumeCopy>, service: &str) -> bool {
+    copies.values().any(|copy| copy.slots.contains_key(service))
 }
 
 /// Checks the creation of `spec`, or the update of the `stored` service to it.
@@ -365,6 +403,20 @@ impl WriterCheck<'_> {
         !replaced.is_empty() && replaced.iter().all(|user| Concurrency::list(user.spec).is_empty())
     }
 
+    /// Whether the record says that the service, or else each writer that it succeeds, has last had
+    /// the order stop-first.
+    fn has_stopped_first(&self, name: &str, copy: &VolumeCopy) -> bool {
+        let Some(volume) = self.records.get(name) else { return false };
+        if let Some(own) = volume.writer_orders.get(&self.owner.name) {
+            return *own == UpdateOrder::StopFirst;
+        }
+
+        let former = Vec::from_iter(volume.writer_orders.iter().filter(|(service, _)| {
+            copy.slots.contains_key(*service) && self.is_former_user(name, service)
+        }));
+        !former.is_empty() && former.iter().all(|(_, order)| **order == UpdateOrder::StopFirst)
+    }
+
     fn find_new_concurrency(
         &self,
         name: &str,
@@ -384,7 +436,9 @@ impl WriterCheck<'_> {
         let old = match self.stored {
             Some(stored) if had_mount => Concurrency::list(&stored.current.spec),
             _ if self.replaces_lone_writers(name, copy) => Vec::new(),
-            // The record has no order, and the same file must work again after `stack rm`.
+            _ if self.has_stopped_first(name, copy) => Vec::new(),
+            // The record has start-first or no order, and the same file must work again after
+            // `stack rm`.
             _ => vec![Concurrency::StartFirst],
         };
         let had_replicas =

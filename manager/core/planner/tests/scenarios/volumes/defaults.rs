@@ -353,6 +353,30 @@ fn a_rename_keeps_start_first_and_does_not_add_it() {
 }
 
 #[test]
+fn a_service_returns_with_start_first_only_if_it_has_last_had_it() {
+    for had_start_first in [false, true] {
+        for name in ["db", "database"] {
+            let mut world = filled();
+            let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
+            spec.name = name.into();
+            if had_start_first {
+                world.update("db", start_first);
+                world.settle();
+            }
+
+            world.remove("db");
+            world.settle();
+            world.commit(Actor::Planner, release_unused_copies(&world.state));
+
+            assert_eq!(check_sole_writers(&world.state, None, &spec), Ok(()));
+            start_first(&mut spec);
+            let verdict = check_sole_writers(&world.state, None, &spec);
+            assert_eq!(verdict.is_ok(), had_start_first, "{name}: {verdict:?}");
+        }
+    }
+}
+
+#[test]
 fn a_mount_that_passes_to_another_service_keeps_its_one_replica() {
     let mut world = filled();
     let mut spec = ServiceSpec::clone(&world.get("db").current.spec);
