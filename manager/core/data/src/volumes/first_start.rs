@@ -9,7 +9,7 @@ use super::{
     records::VolumeRecords,
 };
 use std::sync::Arc;
-use swarm_specs::predicates::{is_end_unconfirmed, is_node_gone};
+use swarm_specs::predicates::{is_end_unconfirmed, is_node_gone, is_on_node};
 use swarm_state::{CopyState, State, Task, VolumeCopy};
 use swarm_types::{NodeId, TaskState, claims::is_bind_path};
 
@@ -93,7 +93,8 @@ impl VolumeRecords<'_> {
         }
 
         let is_used = match CopyUse::of(self.state, task, copy) {
-            CopyUse::Unreported => false,
+            // A slot waits for a planned volume on a node that is gone, but a planned bind is no home.
+            CopyUse::Unreported => is_bind_path(name) && may_start_unseen(self.state, task, node),
             CopyUse::Unknown => self.needs_report(name, task),
             CopyUse::Mounted => true,
         };
@@ -111,4 +112,9 @@ impl VolumeRecords<'_> {
             None => false,
         }
     }
+}
+
+/// Whether the node has got the task and is gone. If it is only cut off, it still starts the task.
+fn may_start_unseen(state: &State, task: &Task, node: NodeId) -> bool {
+    is_on_node(task) && task.desired_state >= TaskState::Running && is_node_gone(state, node)
 }

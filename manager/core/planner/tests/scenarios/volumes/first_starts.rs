@@ -151,6 +151,17 @@ fn a_node_that_dies_during_the_first_start_keeps_the_task() {
 }
 
 #[test]
+fn a_node_that_is_lost_before_it_reports_a_container_keeps_the_task() {
+    for name in ["data", "/srv/db"] {
+        let mut world = assign_database(name, |_| {});
+
+        world.down("n1");
+
+        assert_waits(&mut world, "db.1", &format!("volume {name} is on node n1"));
+    }
+}
+
+#[test]
 fn a_drain_awaits_the_report_on_a_first_start() {
     for name in ["data", "/srv/db"] {
         let mut world = assign_database(name, |_| {});
