@@ -218,6 +218,12 @@ pub enum LeaveError {
     /// The node stays a member.
     #[error("could not remove the containers of this node's tasks: {0}")]
     Containers(String),
+    /// The result of `Containers` with `force`.
+    #[error(
+        "this node has left the swarm, but could not remove the containers of its tasks: {0}. \
+         They may still run: remove them with `docker rm --force`"
+    )]
+    LeftWithContainers(String),
     /// Another leave resumes the removal.
     #[error("could not remove this node's state: {0}")]
     State(String),

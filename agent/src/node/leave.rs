@@ -76,16 +76,10 @@ impl NodeLoop {
             return Err(LeaveError::Manager(leave_warning(counts)));
         }
 
-        if let Err(error) = member.clear().await {
-            if !force {
-                return Err(LeaveError::Containers(error));
-            }
-            tracing::error!(
-                error,
-                "could not remove this node's task containers; they stop when this host joins a \
-                 swarm again"
-            );
-        }
+        let cleared = match member.clear().await {
+            Err(error) if !force => return Err(LeaveError::Containers(error)),
+            cleared => cleared,
+        };
 
         // The saved record commits the leave. The agent resumes it after a crash.
         let record = NodeRecord { phase: Phase::Leaving, ..member.record().clone() };
@@ -109,7 +103,7 @@ impl NodeLoop {
         if let State::Member(member) = std::mem::replace(&mut self.state, failed) {
             member.stop(StopMode::StopManager).await;
         }
-        self.finish_leaving().await
+        self.finish_leaving(cleared).await
     }
 
     async fn leave_locked(&mut self, force: bool) -> Result<(), LeaveError> {
@@ -138,8 +132,9 @@ impl NodeLoop {
         };
         let mut record = record.clone();
 
+        let mut cleared = Ok(());
         if let Some(node_id) = record.node_id {
-            let cleared = match open_worker(&self.host, node_id).await {
+            cleared = match open_worker(&self.host, node_id).await {
                 Ok(worker) => {
                     let cleared = worker.clear().await.map_err(|error| chain(&error));
                     worker.shutdown().await;
@@ -148,7 +143,7 @@ impl NodeLoop {
                 Err(error) => Err(error),
             };
 
-            if let Err(error) = cleared
+            if let Err(error) = &cleared
                 && !force
             {
                 // The loop retries only a leave that the record has already committed.
@@ -162,7 +157,7 @@ impl NodeLoop {
                     error: format!("this node cannot leave its swarm yet: {error}"),
                     retry_at,
                 };
-                return Err(LeaveError::Containers(error));
+                return Err(LeaveError::Containers(error.clone()));
             }
         }
 
@@ -170,10 +165,19 @@ impl NodeLoop {
         RecordFile::new(&self.host.paths.state_dir)
             .save(&record)
             .map_err(|error| LeaveError::State(chain(&error)))?;
-        self.finish_leaving().await
+        self.finish_leaving(cleared).await
     }
 
-    async fn finish_leaving(&mut self) -> Result<(), LeaveError> {
+    /// `cleared` is the result of the removal of the task containers. The node leaves in any case.
+    async fn finish_leaving(&mut self, cleared: Result<(), String>) -> Result<(), LeaveError> {
+        if let Err(error) = &cleared {
+            tracing::error!(
+                %error,
+                "could not remove this node's task containers; they stop when this host joins a \
+                 swarm again"
+            );
+        }
+
         if let Err(error) = wipe(&self.host.paths) {
             if let State::Failed { error: reported_error, retry_at, .. } = &mut self.state {
                 *reported_error = format!("the state of this node could not be removed: {error}");
@@ -191,7 +195,7 @@ impl NodeLoop {
 
         tracing::info!("this host left its swarm");
         self.state = State::Inactive { error: String::new() };
-        Ok(())
+        cleared.map_err(LeaveError::LeftWithContainers)
     }
 }
 

@@ -400,6 +400,22 @@ async fn a_slow_join_continues_in_the_background_and_a_crash_discards_it() {
 }
 
 #[tokio::test]
+async fn a_forced_leave_without_an_engine_leaves_and_reports_the_containers() {
+    let mut fixture = AgentFixture::new();
+    let engine = engine(&fixture);
+    fixture.start().await;
+    init(&fixture).await;
+    drop(engine);
+
+    let (status, body) = fixture.post("/swarm/leave?force=1", "").await;
+
+    assert_eq!(status, 500, "{body}");
+    assert!(message(&body).starts_with("this node has left the swarm, but"), "{body}");
+    let (status, body) = fixture.post("/swarm/leave", "").await;
+    assert_eq!((status, message(&body).as_str()), (503, "This node is not part of a swarm"));
+}
+
+#[tokio::test]
 async fn a_leave_interrupts_a_join() {
     let mut fixture = AgentFixture::new();
     let _engine = engine(&fixture);

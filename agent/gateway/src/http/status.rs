@@ -185,7 +185,9 @@ impl From<LeaveError> for ApiError {
             | LeaveError::Manager(_)
             | LeaveError::Locked
             | LeaveError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
-            LeaveError::Containers(_) | LeaveError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            LeaveError::Containers(_)
+            | LeaveError::LeftWithContainers(_)
+            | LeaveError::State(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }

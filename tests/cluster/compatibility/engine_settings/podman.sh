@@ -10,7 +10,7 @@ until swarm doctor | grep "ERROR: .*$refusal"; do sleep 0.5; done
 until swarm node ls --format '{{.Status}}' | grep Down; do sleep 0.5; done
 
 token=$(swarm join-token --quiet worker)
-swarm leave --force
+swarm leave --force 2>&1 | grep 'left the swarm'
 swarm init 2>&1 | grep "$refusal"
 swarm join --token "$token" 192.0.2.1 2>&1 | grep "$refusal"
 [ "$(docker info --format '{{.Swarm.LocalNodeState}}')" = inactive ]
