@@ -24,7 +24,8 @@ pub trait Membership: Send + Sync + 'static {
     /// background.
     fn join(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), JoinError>>;
     /// Changes the addresses that `request` sets, and dials its remote address until a session is
-    /// open. Ignores its other fields.
+    /// open. Ignores its other fields. Returns when the node has that session. After
+    /// [`InitError::NotConnected`] the node keeps trying.
     fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>>;
 
     /// Sends the unlock key to the local manager. Returns when the node is active, or after a
@@ -121,6 +122,11 @@ pub enum InitError {
     AlreadyInSwarm,
     #[error("no manager of this swarm responds: {0}")]
     NoManager(swarm_rpc::RpcError),
+    #[error(
+        "this node is not connected to its swarm: {0}. The addresses are stored, and `swarm doctor` \
+         shows how far the node is"
+    )]
+    NotConnected(String),
     /// This and the next two variants occur only with `--force-new-cluster` and `swarm reconnect`.
     #[error("This node is not part of a swarm")]
     NoSwarm,

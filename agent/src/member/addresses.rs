@@ -121,7 +121,10 @@ impl Member {
         self.chosen_epoch = chosen_epoch;
         if let Some(addr) = manager {
             send_if_changed(&self.managers, self.record.manager_addrs());
-            self.hint_tx.send_replace(addr);
+            self.hint_tx.send_replace(addr.clone());
+            // The hint ends a session with another manager, so that session must not count.
+            self.session_state
+                .send_if_modified(|state| state.manager.take_if(|open| *open != addr).is_some());
         }
         Ok(())
     }

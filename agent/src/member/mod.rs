@@ -313,6 +313,10 @@ impl Member {
         &self.record
     }
 
+    pub(crate) fn watch_session(&self) -> watch::Receiver<SessionState> {
+        self.session_state.subscribe()
+    }
+
     pub(crate) fn session_error(&self) -> String {
         self.session_state.borrow().error.clone()
     }
@@ -644,6 +648,8 @@ impl Member {
 
     fn start_session(&mut self) {
         self.publish_local_addresses();
+        // A stopped loop does not publish the end of its session.
+        self.session_state.send_if_modified(|state| state.manager.take().is_some());
 
         let stop = CancellationToken::new();
         let run = SessionRunner {

@@ -20,6 +20,7 @@ use swarm_host::{
         InitError, JoinError, LeaveError, ManagerView, Membership, MembershipFuture, NodeView,
         UnlockError,
     },
+    session::SessionState,
     supervisor,
 };
 use swarm_protocol::ManagerStatus;
@@ -34,6 +35,9 @@ const QUEUED_COMMANDS_MAX: usize = 16;
 
 /// Time for an unlocked node to become active. Same as in Docker.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Covers an election, and the leader's search for another host with this node's identity.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A handle to the node loop.
 #[derive(Clone)]
@@ -98,7 +102,10 @@ impl Membership for Node {
 
     fn reconnect(&self, request: JoinRequest) -> MembershipFuture<'_, Result<(), InitError>> {
         let call = self.send_command(|reply| Command::Reconnect(request, reply));
-        Box::pin(async { call.await.unwrap_or(Err(InitError::Interrupted(STOPPING))) })
+        Box::pin(async {
+            let session_rx = call.await.unwrap_or(Err(InitError::Interrupted(STOPPING)))?;
+            wait_for_session(session_rx).await
+        })
     }
 
     fn unlock(&self, key: String) -> MembershipFuture<'_, Result<(), UnlockError>> {
@@ -133,4 +140,25 @@ impl Membership for Node {
         let call = self.send_command(move |reply| Command::Leave { force, reply });
         Box::pin(async { call.await.unwrap_or(Err(LeaveError::Stopping)) })
     }
+}
+
+async fn wait_for_session(mut session_rx: watch::Receiver<SessionState>) -> Result<(), InitError> {
+    let decided =
+        session_rx.wait_for(|state| state.manager.is_some() || state.copy_refusal.is_some());
+    let is_decided = match timeout(RECONNECT_TIMEOUT, decided).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(_)) => {
+            return Err(InitError::Interrupted("this node has stopped or left its swarm"));
+        }
+        Err(_) => false,
+    };
+
+    let state = session_rx.borrow().clone();
+    let reason = match state.copy_refusal {
+        Some(refusal) => refusal,
+        None if is_decided => return Ok(()),
+        None if state.error.is_empty() => "no manager has accepted it yet".to_owned(),
+        None => state.error,
+    };
+    Err(InitError::NotConnected(reason))
 }

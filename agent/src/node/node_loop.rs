@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_host::{
     identity::record::NodeRecord,
     membership::{InitError, JoinError, LeaveError, ManagerView, NodeView},
+    session::SessionState,
     supervisor::{ManagerState, StopMode},
     watch_ext::send_if_changed,
 };
@@ -28,7 +29,8 @@ pub(super) enum Command {
     /// The bytes are a backup stream.
     Init(Box<InitRequest>, Option<Vec<u8>>, oneshot::Sender<Result<NodeId, InitError>>),
     Join(JoinRequest, oneshot::Sender<Result<(), JoinError>>),
-    Reconnect(JoinRequest, oneshot::Sender<Result<(), InitError>>),
+    /// The caller waits for the session, so that the loop stays free for a leave.
+    Reconnect(JoinRequest, oneshot::Sender<Result<watch::Receiver<SessionState>, InitError>>),
     Leave {
         force: bool,
         reply: oneshot::Sender<Result<(), LeaveError>>,
@@ -148,7 +150,7 @@ impl NodeLoop {
                     self.init(*request, backup, reply).await
                 }
                 Event::Command(Some(Command::Reconnect(request, reply))) => {
-                    let result = async { self.require_member()?.reconnect(request).await }.await;
+                    let result = self.reconnect(request).await;
                     self.reply(reply, result);
                 }
                 Event::Command(Some(Command::Join(request, reply))) => {
@@ -166,6 +168,15 @@ impl NodeLoop {
                 Event::Command(None) => return self.stop().await,
             }
         }
+    }
+
+    async fn reconnect(
+        &mut self,
+        request: JoinRequest,
+    ) -> Result<watch::Receiver<SessionState>, InitError> {
+        let member = self.require_member()?;
+        member.reconnect(request).await?;
+        Ok(member.watch_session())
     }
 
     /// All branches are cancel-safe.

@@ -469,6 +469,31 @@ async fn a_removed_node_reports_an_error_until_it_leaves() {
     assert_eq!(fixture.swarm().await["LocalNodeState"], "inactive");
 }
 
+#[tokio::test]
+async fn a_reconnect_returns_when_the_new_session_is_open() {
+    let mut fixture = AgentFixture::new();
+    let _engine = engine(&fixture);
+    let mut cluster = FakeCluster::start().await;
+    fixture.start().await;
+    let post = |path: &'static str, body: String| {
+        let socket = fixture.socket.clone();
+        tokio::spawn(async move { call(&socket, "POST", path, &body).await.0.status })
+    };
+    let joining = post("/swarm/join", join_body(&cluster, &cluster.shared.worker_token));
+    let mut old_peer = cluster.session().await;
+    old_peer.welcome().await;
+    assert_eq!(joining.await.expect("no panic"), 200);
+
+    let addr = format!("127.0.0.1:{}", free_port());
+    let body = format!(r#"{{"ListenAddr":"{addr}","AdvertiseAddr":"{addr}"}}"#);
+    let reconnecting = post("/swarm/reconnect", body);
+    let mut new_peer = cluster.session().await;
+
+    assert!(!reconnecting.is_finished(), "no manager has accepted the new session");
+    new_peer.welcome().await;
+    assert_eq!(reconnecting.await.expect("no panic"), 200);
+}
+
 /// A fake `systemctl` that runs the fake manager with the agent's arguments.
 const SYSTEMCTL: &str = r#"#!/bin/sh
 for unit; do :; done

@@ -45,5 +45,5 @@ pub(crate) async fn reconnect(
     }
 
     cli.api.post_empty(paths::RECONNECT, Some(&request)).await?;
-    print_line("This node is reconnecting to its swarm.")
+    print_line("This node is connected to its swarm.")
 }

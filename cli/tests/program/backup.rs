@@ -311,7 +311,7 @@ fn reconnect_sends_only_the_given_addresses() {
     for line in
         ["reconnect m1:2377", "reconnect --advertise-addr a --listen-addr b --data-path-addr c"]
     {
-        assert_eq!(daemon.run(line), CliOutput::ok("This node is reconnecting to its swarm.\n"));
+        assert_eq!(daemon.run(line), CliOutput::ok("This node is connected to its swarm.\n"));
     }
     let writes = daemon.writes();
     assert_eq!(writes[0].route, "POST /swarm/reconnect");

@@ -130,6 +130,7 @@ impl From<InitError> for ApiError {
             InitError::Unsupported(unsupported) => return (*unsupported).into(),
             InitError::AlreadyInSwarm
             | InitError::NoManager(_)
+            | InitError::NotConnected(_)
             | InitError::NoSwarm
             | InitError::NotManager
             | InitError::Locked

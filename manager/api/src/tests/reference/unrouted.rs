@@ -56,15 +56,16 @@ declare_endpoints! {
     /// - 503: This host or its dockerd is already in a swarm, or the operation was interrupted.
     row("POST", "/swarm/restore/target", Right::Cluster) => restore_from_target(ClusterRestore) -> 200 NodeId;
     /// Change the addresses of this node, or the manager that it contacts. Serves
-    /// `swarm reconnect`. The node keeps its id and its tasks. An error changes nothing. It reads
-    /// `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one
-    /// keeps its value.
-    /// - 200: The addresses are stored, and the node connects in the background. The body is empty.
+    /// `swarm reconnect`. The node keeps its id and its tasks. It reads `ListenAddr`,
+    /// `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one keeps its value.
+    /// An error changes nothing, unless it comes from the wait for the connection.
+    /// - 200: The addresses are stored, and the node is connected. The body is empty.
     /// - 400: The body or an address is invalid.
     /// - 413: The body is larger than 4 MiB.
     /// - 500: The agent could not save its state.
     /// - 503: This node is in no swarm or is locked, or no manager of its swarm responds at the
-    ///   remote address.
+    ///   remote address. Or the addresses are stored, but the node is refused as a copy, or is not
+    ///   connected after 60 s.
     row("POST", "/swarm/reconnect", Right::Cluster) => reconnect(JoinRequest) -> 200;
 }
 
