@@ -65,6 +65,9 @@ impl NodeNetworking<'_> {
         if !self.view.runs_proxy(self.id) || *self.view.proxy.spec != *spec {
             return pending(NOT_RECEIVED);
         }
+        if self.find_ui_host() != desired.ui_host.as_deref() {
+            return pending(NOT_RECEIVED);
+        }
         if self.proxy.is_current {
             return self.judge_kernel();
         }
@@ -76,6 +79,12 @@ impl NodeNetworking<'_> {
         } else {
             SettingStatus::new(SettingPhase::Failed, &problems.join("; "))
         }
+    }
+
+    /// Only the routes of the web UI lead to the managers.
+    fn find_ui_host(&self) -> Option<&str> {
+        let route = self.view.proxy.routes.values().find(|route| route.managers.is_some())?;
+        Some(route.rule_text.as_str())
     }
 
     fn judge_encryption(&self, desired: &DesiredSettings) -> SettingStatus {
@@ -147,10 +156,24 @@ mod tests {
             let networks = NetworkStatus::default();
             let node = NodeNetworking { id: node_id(), view: &view, is_applied, networks, proxy };
 
-            let desired = DesiredSettings { encrypts_all: true, proxy: port.map(on_port) };
+            let desired =
+                DesiredSettings { encrypts_all: true, proxy: port.map(on_port), ui_host: None };
 
             assert_eq!(node.judge_proxy(&desired).phase, expected, "{port:?}, {problem:?}");
         }
+    }
+
+    #[test]
+    fn the_proxy_is_pending_until_it_has_the_route_of_the_web_ui() {
+        let view = view();
+        let proxy = ProxyStatus { is_current: true, ..ProxyStatus::default() };
+        let networks = NetworkStatus::default();
+        let node = NodeNetworking { id: node_id(), view: &view, is_applied: true, networks, proxy };
+
+        let ui_host = Some("ui.test".to_owned());
+        let desired = DesiredSettings { encrypts_all: true, proxy: Some(on_port(80)), ui_host };
+
+        assert_eq!(node.judge_proxy(&desired).phase, Pending);
     }
 
     #[test]
@@ -167,7 +190,7 @@ mod tests {
             let proxy = ProxyStatus::default();
             let node = NodeNetworking { id: node_id(), view: &view, is_applied, networks, proxy };
 
-            let desired = DesiredSettings { encrypts_all, proxy: None };
+            let desired = DesiredSettings { encrypts_all, proxy: None, ui_host: None };
 
             assert_eq!(
                 node.judge_encryption(&desired).phase,

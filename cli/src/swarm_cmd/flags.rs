@@ -82,7 +82,7 @@ impl SpecFlags {
     /// Returns the settings among the flags that each node applies on its host.
     pub(super) fn list_node_settings(&self) -> Vec<Setting> {
         let mut settings = Vec::new();
-        if self.proxy != ProxyFlags::default() {
+        if self.proxy != ProxyFlags::default() || self.ui_host.is_some() {
             settings.push(Setting::Proxy);
         }
         if self.encrypt.is_some() {

@@ -382,9 +382,7 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
 
     confirm_encryption(&args.spec, cli).await?;
 
-    // A client on the port for users loses that port, and cannot tell that from an outage.
-    let loses_port = cli.tls_address.is_some() && api_port(&spec) != api_port(&swarm.spec);
-    if !args.detach.unwrap_or_default() && !loses_port {
+    if !args.detach.unwrap_or_default() && !loses_address(&swarm.spec, &spec, cli) {
         let mut settings = args.spec.list_node_settings();
         if !args.proxy_import_rm.is_empty() {
             settings.push(Setting::Proxy);
@@ -393,6 +391,20 @@ async fn update(args: &UpdateArgs, invocation: &Invocation, cli: &Cli) -> CliRes
     }
 
     print_hints(&args.spec)
+}
+
+/// Whether the change takes away the port or the name through which this client reaches the swarm.
+/// The client cannot tell that from an outage.
+fn loses_address(old: &SwarmSpec, new: &SwarmSpec, cli: &Cli) -> bool {
+    let Some(address) = &cli.tls_address else { return false };
+    let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+
+    let loses_name = is_ui_host(old, host) && !is_ui_host(new, host);
+    loses_name || api_port(old) != api_port(new)
+}
+
+fn is_ui_host(spec: &SwarmSpec, host: &str) -> bool {
+    spec.api.as_ref().is_some_and(|api| api.ui_host.eq_ignore_ascii_case(host))
 }
 
 fn api_port(spec: &SwarmSpec) -> Option<u16> {

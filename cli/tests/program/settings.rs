@@ -44,6 +44,15 @@ fn an_update_waits_for_the_nodes_and_names_one_that_is_down() {
 }
 
 #[test]
+fn a_new_ui_host_waits_for_the_proxies() {
+    let daemon = daemon_with_proxy(&["pending", "applied"]);
+
+    let run = daemon.run("update --ui-host ui.test");
+
+    assert_eq!((run.code, count_polls(&daemon)), (0, 2), "{run:?}");
+}
+
+#[test]
 fn an_update_fails_if_a_node_cannot_apply_it() {
     let run = daemon_with_proxy(&["failed"]).run("update --proxy=on");
 

@@ -87,6 +87,8 @@ pub struct DesiredSettings {
     pub encrypts_all: bool,
     /// `None` for a node that should run no proxy. It must not get the hashes of the passwords.
     pub proxy: Option<ProxySpec>,
+    /// The name under which the proxy should serve the web UI.
+    pub ui_host: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ use swarm_health::node_name;
 use swarm_protocol::questions::{
     AppliedSettings, DesiredSettings, ObservedSettings, Presence, Selection,
 };
-use swarm_routes::runs_on;
+use swarm_routes::{runs_on, web_ui};
 use swarm_state::{Node, State};
 use swarm_store::Peer;
 use swarm_types::{
@@ -105,7 +105,8 @@ async fn ask_nodes(
     }
 
     let proxy = if runs_proxy { state.proxy().cloned() } else { None };
-    let desired = DesiredSettings { encrypts_all: state.encrypts_data_path(), proxy };
+    let ui_host = web_ui(state).map(|(host, _)| host);
+    let desired = DesiredSettings { encrypts_all: state.encrypts_data_path(), proxy, ui_host };
     let first = context.nodes.ask::<AppliedSettings>(Selection::Only(selected), &desired).await;
     let mut by_node = first.by_node;
     if first.silent.is_empty() {
