@@ -1,5 +1,6 @@
 //! Tests what the planner makes of a task without a health check that does not listen yet.
 
+use crate::networks::with_ingress;
 use crate::unhealthy::{is_updated, report, service, start_successor};
 use crate::world::{World, label};
 use std::collections::BTreeSet;
@@ -171,7 +172,7 @@ fn miss_routed_port(status: TaskStatus) -> TaskStatus {
 
 /// The route of `web` has changed from 80 to 81, on which its task does not listen.
 fn with_wrong_route(edit: fn(&mut ServiceSpec)) -> World {
-    let mut world = World::with_nodes(1)
+    let mut world = with_ingress(1)
         .service_with("web", 1, |spec| {
             label(ROUTE_LABEL, "web.test:80")(spec);
             edit(spec);
