@@ -1276,6 +1276,12 @@ paths:
         required: false
         schema:
           type: integer
+      - description: Includes the values that may be a password, with the right `env`.
+        in: query
+        name: show-values
+        required: false
+        schema:
+          type: boolean
       responses:
         "200":
           content:
@@ -1336,6 +1342,12 @@ paths:
         required: false
         schema:
           type: string
+      - description: Includes the values that may be a password, with the right `env`.
+        in: query
+        name: show-values
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/json:
@@ -1646,6 +1658,41 @@ paths:
         default:
           $ref: "#/components/responses/Error"
       summary: Store the session of a link
+      x-right: cluster
+      x-served-by: manager
+  /swarm/settings/port-progress:
+    get:
+      description: Only managers call it. The API port does not serve it.
+      operationId: readPortProgress
+      parameters: []
+      responses:
+        "200":
+          content:
+            application/json:
+              schema: true
+          description: Success.
+        default:
+          $ref: "#/components/responses/Error"
+      summary: Read whether this manager has applied the settings of the API port
+      x-right: cluster
+      x-served-by: manager
+  /swarm/settings/progress:
+    get:
+      description: Serves the wait of `swarm update`. It covers the proxy, the encryption and the API port.
+      operationId: readSettingsProgress
+      parameters: []
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: "#/components/schemas/NodeSettingsProgress"
+                type: array
+          description: Success.
+        default:
+          $ref: "#/components/responses/Error"
+      summary: Ask each node whether it has applied the settings of the cluster
       x-right: cluster
       x-served-by: manager
   /swarm/sso:
@@ -2082,6 +2129,12 @@ paths:
         required: false
         schema:
           type: integer
+      - description: Includes the values that may be a password, with the right `env`.
+        in: query
+        name: show-values
+        required: false
+        schema:
+          type: boolean
       responses:
         "200":
           content:
@@ -2152,6 +2205,12 @@ paths:
         required: true
         schema:
           type: string
+      - description: Includes the values that may be a password.
+        in: query
+        name: show-values
+        required: false
+        schema:
+          type: boolean
       requestBody:
         content:
           application/json:
@@ -2213,6 +2272,12 @@ paths:
       - description: Returns the plan and stores nothing.
         in: query
         name: dry-run
+        required: false
+        schema:
+          type: boolean
+      - description: That plan includes the values that may be a password.
+        in: query
+        name: show-values
         required: false
         schema:
           type: boolean
@@ -4169,6 +4234,9 @@ components:
           type:
           - string
           - "null"
+        FileNote:
+          description: What the client has said about its reading of the files. The stack keeps it, so that the next command need not repeat it.
+          type: string
         Prune:
           description: Whether the services that `stack` lacks are removed.
           type: boolean
@@ -5390,6 +5458,31 @@ components:
       - CPU
       - Memory
       type: object
+    NodeSettingsProgress:
+      description: The settings of one node.
+      properties:
+        API:
+          anyOf:
+          - $ref: "#/components/schemas/SettingStatus"
+          - type: "null"
+          description: Whether the port for users is open or closed as the settings say. Only managers have it.
+        Encryption:
+          $ref: "#/components/schemas/SettingStatus"
+          description: Whether the networks use WireGuard, or VXLAN alone, as the settings say.
+        Name:
+          description: The host name, or the start of the id if the node has never connected.
+          type: string
+        NodeID:
+          type: string
+        Proxy:
+          $ref: "#/components/schemas/SettingStatus"
+          description: Whether the proxy serves with the stored settings, or has stopped if none should run.
+      required:
+      - NodeID
+      - Name
+      - Proxy
+      - Encryption
+      type: object
     ObjectChange:
       properties:
         Action:
@@ -5590,6 +5683,9 @@ components:
         Check:
           description: The name of the check in `swarm doctor`.
           type: string
+        Command:
+          description: The one command that repairs the problem. A word in capitals stands for a value that the operator chooses. If the repair is work on a host or in a program, the command shows the cause or the result.
+          type: string
         HealthOutput:
           description: What a failed health check printed. It is as private as a log, so it must not leave the cluster with the cause.
           type: string
@@ -5605,7 +5701,7 @@ components:
           anyOf:
           - $ref: "#/components/schemas/Repair"
           - type: "null"
-          description: "`null` if the repair is work outside of the API, or if the client may not take it."
+          description: The action of the web UI that equals the command. `null` if the web UI has none, or if the client may not take it.
         Severity:
           enum:
           - ok
@@ -5635,6 +5731,7 @@ components:
       - Advice
       - Object
       - TaskID
+      - Command
       - Repair
       type: object
     ProjectFile:
@@ -5841,14 +5938,24 @@ components:
         Action:
           $ref: "#/components/schemas/RepairAction"
         Name:
-          description: The name of the stack or the service.
+          description: The name of the object that the action changes.
           type: string
+        Node:
+          anyOf:
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
+          description: The node that the action changes, or that has the data.
         Revision:
           description: The target of a rollback.
           minimum: 0
           type:
           - integer
           - "null"
+        Target:
+          anyOf:
+          - $ref: "#/components/schemas/Reference"
+          - type: "null"
+          description: The node to which a volume moves.
       required:
       - Action
       - Name
@@ -5862,6 +5969,22 @@ components:
       - restart-service
       - run-job
       - remove-service
+      - scale-service
+      - change-image
+      - change-placement
+      - update-secret
+      - activate-node
+      - demote-node
+      - remove-node
+      - restore-node
+      - restore-volume
+      - move-volume
+      - cancel-move
+      - forget-volume
+      - run-backup
+      - verify-backup
+      - accept-backup-size
+      - resume-user
       type: string
     RestoredState:
       description: The state from which `swarm restore URL` has started a swarm.
@@ -6674,6 +6797,24 @@ components:
       required:
       - Key
       type: object
+    SettingStatus:
+      description: How far one node has applied one setting.
+      properties:
+        Message:
+          description: The reason for any phase but `applied`.
+          type: string
+        Phase:
+          description: A node with `failed` keeps trying, and one with `absent` applies the setting when it returns. The release of a node with `unreported` does not tell.
+          enum:
+          - pending
+          - applied
+          - failed
+          - absent
+          - unreported
+          type: string
+      required:
+      - Phase
+      type: object
     Silence:
       description: Holds back the alerts of a subject.
       properties:
@@ -7419,6 +7560,9 @@ components:
         Compose:
           description: Whether the last deployment had `--compose`. The next one then has it by default.
           type: boolean
+        FileNote:
+          description: The `FileNote` of the last deployment.
+          type: string
         Name:
           type: string
         Policy:
