@@ -350,7 +350,7 @@ async fn a_placement_that_stops_all_tasks_of_a_global_service_is_refused() {
     let file = "services:
   proxy: {image: x, deploy: {mode: global, placement: {constraints: [RUNNING]}}}
   gpu: {image: x, deploy: {mode: global, placement: {constraints: [IDLE]}}}";
-    let first = file.replace("RUNNING", "").replace("IDLE", "node.labels.gpu==a");
+    let first = file.replace("RUNNING", "").replace("IDLE", "node.id==none");
     allowed(admin.post(DEPLOY, &request_of(&admin, &first).await).await);
     settle(&world).await;
 
