@@ -6,6 +6,10 @@ use swarm_testkit::WEB_1;
 /// The published port of each site leads to this one.
 const TARGET_PORT: u16 = 81;
 
+/// Lets a task start while those of all other cases start too, which takes up to a minute on two busy
+/// cores. It then waits for its port until the command explains that.
+pub(super) const SHORT_TIMEOUT: &str = "100s";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     WrongPort,
@@ -112,7 +116,8 @@ impl Release {
         flags.extend(self.secret.iter().map(|name| format!("--secret{suffix} {name}")));
         flags.extend(self.constraint.map(|rule| format!("--constraint{suffix} {rule}")));
         if self.is_impatient {
-            flags.push(format!("--label{suffix} swarm.ready.timeout=30s --stop-grace-period 1s"));
+            flags.push(format!("--label{suffix} swarm.ready.timeout={SHORT_TIMEOUT}"));
+            flags.push("--stop-grace-period 1s".to_owned());
         }
         flags.join(" ")
     }

@@ -11,12 +11,9 @@ use swarm_testkit::{Cluster, Output, Request, until};
 use swarm_tests::services::{format_tasks, swarm_stdout};
 use swarm_tests::{LONG_TIMEOUT, TIMEOUT};
 
-use super::faults::{Detection, Fault, Release};
+use super::faults::{Detection, Fault, Release, SHORT_TIMEOUT};
 use super::site::{Expectation, Site};
 use crate::deployments::{TestStack, expect_exit};
-
-/// Lets a task start on a busy machine, and then wait for its port until the command explains that.
-const SHORT_TIMEOUT: &str = "--timeout 45s";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Way {
@@ -170,8 +167,11 @@ impl Case<'_> {
     }
 
     fn deploy_broken_release(&self) -> Result<Output> {
-        let flags = if self.fault.detection() == Detection::Timeout { SHORT_TIMEOUT } else { "" };
-        self.stack.deploy(&self.broken.stack_file(self.site.port), flags)
+        let flags = match self.fault.detection() {
+            Detection::Timeout => format!("--timeout {SHORT_TIMEOUT}"),
+            Detection::Refusal | Detection::FailedTasks => String::new(),
+        };
+        self.stack.deploy(&self.broken.stack_file(self.site.port), &flags)
     }
 
     /// Runs a command that must still wait when all reports have named the fault.

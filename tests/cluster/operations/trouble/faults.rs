@@ -101,13 +101,18 @@ fn of_placement() -> Vec<Fault> {
             "provide a node",
             add_label,
         ),
-        of_tasks(
-            "global",
-            Deploy(global),
-            "is suitable",
-            "provide a node",
-            Swarm("node update --label-add edge=yes h2"),
-        ),
+        Fault {
+            stack: "global",
+            breaks: vec![
+                Swarm("node update --label-add edge=yes h1"),
+                Deploy(global),
+                Swarm("node update --label-rm edge h1"),
+            ],
+            check: "tasks",
+            cause: "is suitable",
+            advice: "provide a node",
+            cures: vec![Swarm("node update --label-add edge=yes h1")],
+        },
         waiting(
             "large",
             reserve(json!({"memory": "4096G"})),
