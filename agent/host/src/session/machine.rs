@@ -126,6 +126,8 @@ pub struct SessionMachine {
     has_new_statuses: bool,
     /// The description that was sent last.
     description: NodeDescription,
+    /// The newest description since the Hello, until the session is open.
+    early_description: Option<Box<NodeDescription>>,
 }
 
 /// What the node has received in earlier sessions.
@@ -177,6 +179,7 @@ impl SessionMachine {
             next_seq: 1,
             has_new_statuses: false,
             description,
+            early_description: None,
         };
         (machine, Effect::Send(FromAgent::Hello(Box::new(hello))))
     }
@@ -224,18 +227,23 @@ impl SessionMachine {
         match event {
             Event::Received(FromManager::Welcome { session_id: _, heartbeat_period, clock }) => {
                 self.phase = Phase::Open;
-                let accepted = [Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
-                accepted
-                    .into_iter()
-                    .chain(clock.map(|time| Effect::ManagerClock(Some(time))))
-                    .collect()
+                let mut effects =
+                    vec![Effect::Accepted(period(heartbeat_period)), Effect::CollectReports];
+                effects.extend(clock.map(|time| Effect::ManagerClock(Some(time))));
+                if let Some(description) = self.early_description.take() {
+                    effects.extend(self.describe(*description));
+                }
+                effects
             }
             Event::Received(_) => self.end(SessionEnd::TryAnotherManager(
                 "the manager sent a message before it accepted the session".to_owned(),
             )),
+            Event::Description(description) => {
+                self.early_description = Some(description);
+                vec![]
+            }
             // Changes since the Hello are sent after the session is open.
-            Event::Description(_)
-            | Event::Problems(..)
+            Event::Problems(..)
             | Event::Copies(_)
             | Event::ReportsChanged
             | Event::Reports(_)
@@ -541,6 +549,21 @@ mod tests {
         let effects = machine.step(Event::Description(Box::new(changed.clone())));
         assert_eq!(effects, [Effect::Send(FromAgent::Description(Box::new(changed.clone())))]);
         assert_eq!(machine.step(Event::Description(Box::new(changed))), []);
+    }
+
+    #[test]
+    fn a_description_that_changes_before_the_welcome_is_sent_after_it() {
+        let mut machine = started();
+        let changed = Box::new(NodeDescription { hostname: "other".into(), ..Default::default() });
+        assert_eq!(machine.step(Event::Description(changed.clone())), []);
+
+        let effects = machine.step(Event::Received(FromManager::Welcome {
+            session_id: SessionId::from_random([2; 16]),
+            heartbeat_period: 5_000_000_000,
+            clock: None,
+        }));
+
+        assert_eq!(effects.last(), Some(&Effect::Send(FromAgent::Description(changed))));
     }
 
     #[test]
