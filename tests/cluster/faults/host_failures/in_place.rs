@@ -1,7 +1,7 @@
 //! Tests that the worker starts the same container again.
 
 use anyhow::{Context, Result, ensure};
-use swarm_testkit::{Cluster, WEB_1};
+use swarm_testkit::{Cluster, Request, WEB_1};
 use swarm_tests::services::{
     TaskContainer, create, remove, swarm_stdout, update, wait_for_container,
 };
@@ -49,6 +49,8 @@ pub(crate) fn crash_without_manager(cluster: &Cluster) -> Result<()> {
     let flags = "--publish 8093:8080 --label swarm.restart=in-place --restart-delay 10s";
     create(cluster, &format!("--name late {flags} {ON_WORKER} {WEB_1}"))?;
     let before = wait_for_container(cluster, "healed")?;
+    before.exec(cluster, &["touch", "/data/row"])?;
+    wait_for_checked_volume(cluster, "healed")?;
     wait_for_response(cluster, 8092)?;
     wait_for_response(cluster, 8093)?;
 
@@ -63,6 +65,19 @@ pub(crate) fn crash_without_manager(cluster: &Cluster) -> Result<()> {
 
     wait_for_restarts(cluster, "healed", 1)?;
     remove(cluster, &["healed", "late"])
+}
+
+/// Until the node has reported the volume, it may be a share, whose writer restarts only with a manager.
+fn wait_for_checked_volume(cluster: &Cluster, volume: &str) -> Result<()> {
+    let request = Request::get("/swarm/volume-uses").query("node", "h2");
+
+    cluster.until("the report of the volume", TIMEOUT, || {
+        let uses = cluster.query(&request)?;
+        let mut listed = uses.as_array().into_iter().flatten();
+
+        ensure!(listed.any(|used| used["Volume"] == volume && used["Unchecked"] != true), "{uses}");
+        Ok(())
+    })
 }
 
 fn crash(cluster: &Cluster, task: &TaskContainer) -> Result<()> {
