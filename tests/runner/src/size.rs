@@ -16,23 +16,29 @@
 const NEEDS_OF_TEST: [&str; 4] = ["root", "a host", "curl", "busybox"];
 /// The scenario with the promises of the README.
 const SCENARIO_OF_TEST: &str = "smoke";
-/// These scenarios are slow, and repeat in a special setting what others check. CI has no time for
-/// them.
-const SCENARIOS_OF_TEST_LONG: [&str; 16] = [
+/// These scenarios are slow, and most repeat in a special setting what others check. CI has no time
+/// for them.
+const SCENARIOS_OF_TEST_LONG: [&str; 22] = [
     "adoption",
+    "changing networks",
     "clocks",
     "cloud networks",
+    "containers on the cluster socket",
     "distant managers",
     "encryption switch",
     "example etcd",
     "example observability",
+    "example vote",
     "external ca",
     "image sharing among managers",
+    "later engine",
     "macvlan",
     "manager behind a NAT",
     "manager copies",
+    "newest docker cli on the engine",
     "oldest docker cli on a cluster",
     "oldest docker cli on the engine",
+    "restarts",
     "slow engine",
     "turns of backups",
 ];
