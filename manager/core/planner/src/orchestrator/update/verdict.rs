@@ -69,8 +69,9 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         }
 
         let is_own = is_created_by_update(task, &service);
-        let early_end =
-            last_end(task).filter(|ended| is_desired(task) && is_early(ended, settings));
+        let leader_since = pass.planning.leader_since;
+        let early_end = last_end(task)
+            .filter(|ended| is_desired(task) && is_early(ended, settings, leader_since));
         let is_overdue = if is_own {
             settings.is_overdue(task, pass.planning) || rollout.has_timed_out && task.awaits_port()
         } else {
@@ -91,14 +92,18 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
     }
 }
 
-/// Whether the last run of the task ended within the monitor period.
-fn is_early(ended: &Task, settings: UpdateSettings) -> bool {
-    match (ended.up_since(), ended.first_available_at()) {
-        (Some(up), Some(available)) => {
-            ended.updated_at.since(up.max(available)) <= settings.monitor
-        }
-        _ => true,
+/// Whether the last run of the task ended within the monitor period. An end that a new leader learns
+/// of at once may have been at any time before the election, so it counts too.
+fn is_early(ended: &Task, settings: UpdateSettings, leader_since: Timestamp) -> bool {
+    let (Some(up), Some(available)) = (ended.up_since(), ended.first_available_at()) else {
+        return true;
+    };
+
+    let mut since = up.max(available);
+    if ended.updated_at >= leader_since {
+        since = since.max(leader_since);
     }
+    ended.updated_at.since(since) <= settings.monitor
 }
 
 /// The text up to the colon is Docker's.
