@@ -615,6 +615,9 @@ impl Planner {
                 old.into_iter().chain(new).any(|service| self.loads.affinities.depends_on(service));
         }
 
+        let has_timed_out = |service: &Service| {
+            service.rollout.as_ref().is_some_and(|rollout| rollout.has_timed_out)
+        };
         let only_bookkeeping = match (old, new) {
             (Some(old), Some(new)) => {
                 old.current == new.current
@@ -622,6 +625,7 @@ impl Planner {
                     && old.job == new.job
                     && old.is_cancelled() == new.is_cancelled()
                     && old.stable() == new.stable()
+                    && has_timed_out(old) == has_timed_out(new)
             }
             _ => false,
         };

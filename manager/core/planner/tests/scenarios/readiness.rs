@@ -3,11 +3,12 @@
 use crate::networks::with_ingress;
 use crate::unhealthy::{is_updated, report, service, start_successor};
 use crate::world::{World, label};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 use swarm_specs::{port_rule, service_status::service_status};
-use swarm_state::Task;
+use swarm_state::{Change, Object, Service, Task};
 use swarm_types::{
-    FailureAction, Mount, MountType, ROUTE_LABEL, ServiceSpec, TaskState, TaskStatus, UpdateOrder,
+    Actor, FailureAction, Mount, MountType, ROUTE_LABEL, ServiceSpec, TaskState, TaskStatus,
+    UpdateOrder,
     readiness::{PortRule, READY_TIMEOUT_LABEL},
 };
 
@@ -48,6 +49,22 @@ fn an_update_takes_no_further_replica_until_its_new_task_listens() {
     report(&mut world, "web.1", open_port);
     world.settle_for(10);
     assert_eq!(world.update_status("web"), "completed: update completed");
+}
+
+#[test]
+fn the_timeout_of_a_deployment_ends_the_wait_for_a_port_at_once() {
+    let mut world = service(1, UpdateOrder::StopFirst, FailureAction::Rollback);
+    start_successor(&mut world, "web.1");
+    report(&mut world, "web.1", miss_port);
+    world.settle_for(100);
+
+    let mut expired = Service::clone(world.get("web"));
+    expired.rollout.as_mut().expect("the update runs").has_timed_out = true;
+    world.commit(Actor::Operator, vec![Change::update(Object::Service(Arc::new(expired)))]);
+    world.settle_for(1);
+
+    let status = world.update_status("web");
+    assert!(status.starts_with("rollback_"), "{status}");
 }
 
 #[test]
