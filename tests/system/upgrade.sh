@@ -48,7 +48,7 @@ patch_next_release() {
 	# Each side sends its new message at the start of every session.
 	edit $messages '^pub enum FromAgent {' '& Next { value: u64 },'
 	edit $messages '^pub enum FromManager {' '& Next { value: u64 },'
-	edit agent/host/src/session/machine.rs 'let accepted = \[Effect::Accepted([a-z_()]*),' '& Effect::Send(FromAgent::Next { value: 1 }),'
+	edit agent/host/src/session/machine.rs 'vec!\[Effect::Accepted([a-z_()]*),' '& Effect::Send(FromAgent::Next { value: 1 }),'
 	edit agent/host/src/session/machine.rs '^ *FromManager::Assign(.*) =>' 'FromManager::Next { .. } => vec![], &'
 	edit manager/dispatcher/src/session/mod.rs '^ *let mut outbox = Outbox::new' 'let _ = self.send(\&FromManager::Next { value: 1 }).await; &'
 	edit manager/dispatcher/src/session/mod.rs '^ *FromAgent::Heartbeat |' '& FromAgent::Next { .. } |'
