@@ -868,7 +868,7 @@ paths:
       x-served-by: manager
   /swarm/reconnect:
     post:
-      description: Serves `swarm reconnect`. The node keeps its id and its tasks. An error changes nothing. It reads `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one keeps its value.
+      description: Serves `swarm reconnect`. The node keeps its id and its tasks. It reads `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and the first of `RemoteAddrs`. An empty one keeps its value. An error changes nothing, unless it comes from the wait for the connection.
       operationId: reconnect
       parameters: []
       requestBody:
@@ -880,7 +880,7 @@ paths:
         required: true
       responses:
         "200":
-          description: The addresses are stored, and the node connects in the background. The body is empty.
+          description: The addresses are stored, and the node is connected. The body is empty.
         "400":
           $ref: "#/components/responses/Error"
           description: The body or an address is invalid.
@@ -892,7 +892,7 @@ paths:
           description: The agent could not save its state.
         "503":
           $ref: "#/components/responses/Error"
-          description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address.
+          description: This node is in no swarm or is locked, or no manager of its swarm responds at the remote address. Or the addresses are stored, but the node is refused as a copy, or is not connected after 60 s.
         default:
           $ref: "#/components/responses/Error"
       summary: Change the addresses of this node, or the manager that it contacts
