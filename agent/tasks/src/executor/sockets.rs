@@ -21,19 +21,38 @@ const SURVEY_TIME: Duration = Duration::from_secs(600);
 /// after this many pauses.
 const PAUSES_PER_READ: u32 = 20;
 
-/// Implements [`super::Executor::watch_listeners`].
-pub(super) fn watch_listeners(process: WatchedProcess) -> BoxStream<'static, ListeningSockets> {
+/// Implements [`super::Executor::watch_listeners`]. `sees_engine` says that the processes of the engine
+/// are visible, so that a missing one has ended.
+pub(super) fn watch_listeners(
+    process: WatchedProcess,
+    sees_engine: bool,
+) -> BoxStream<'static, ListeningSockets> {
     let watch = SocketWatch { process, started_at: Instant::now(), count: None };
 
-    let reads = stream::unfold(watch, async |mut watch| match watch.read_next().await {
-        Ok(sockets) => Some((sockets?, watch)),
-        // The process has ended, or the engine runs on another host.
-        Err(error) => {
-            tracing::debug!(%error, pid = watch.process.pid, "cannot read the sockets of a task");
-            None
+    let reads = stream::unfold(Some(watch), move |watch| async move {
+        // An ended process opens no port.
+        let Some(mut watch) = watch else { return std::future::pending().await };
+
+        match watch.read_next().await {
+            Ok(sockets) => Some((sockets?, Some(watch))),
+            // A busy engine lists its container as running for seconds, and it must not seem ready.
+            Err(_) if sees_engine && watch.process.is_awaited && has_ended(watch.process.pid) => {
+                Some((ListeningSockets::new(), None))
+            }
+            Err(error) => {
+                let pid = watch.process.pid;
+                tracing::debug!(%error, pid, "cannot read the sockets of a task");
+                None
+            }
         }
     });
     reads.boxed()
+}
+
+/// A process loses its namespaces before its parent has collected it.
+fn has_ended(pid: i64) -> bool {
+    fs::read_link(format!("/proc/{pid}/ns/net"))
+        .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 struct SocketWatch {
@@ -111,4 +130,29 @@ pub(super) fn list_socket_inodes(processes: &[PathBuf]) -> BTreeSet<u64> {
             target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use swarm_types::TaskId;
+
+    #[tokio::test]
+    async fn an_ended_process_listens_on_no_port_unless_its_engine_is_out_of_sight() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        child.wait().unwrap();
+        let process = WatchedProcess {
+            task: TaskId::from_random([1; 16]),
+            container: ContainerId::new("web"),
+            pid: child.id().into(),
+            counts_neighbours: true,
+            is_awaited: true,
+        };
+
+        for (sees_engine, expected) in [(true, Some(ListeningSockets::new())), (false, None)] {
+            let mut reads = watch_listeners(process.clone(), sees_engine);
+
+            assert_eq!(reads.next().await, expected, "{sees_engine}");
+        }
+    }
 }

@@ -440,7 +440,9 @@ impl Executor for DockerExecutor {
         &self,
         process: super::WatchedProcess,
     ) -> BoxStream<'static, super::ListeningSockets> {
-        super::sockets::watch_listeners(process)
+        let fault = self.engine.observe_config().fault;
+        let sees_engine = !matches!(fault, Some(swarm_engine_settings::ConfigError::NoProcess));
+        super::sockets::watch_listeners(process, sees_engine)
     }
 
     fn check_network_driver(&self, force: bool) -> ExecutorFuture<'_, ()> {
