@@ -6,8 +6,8 @@ use swarm_testkit::WEB_1;
 /// The published port of each site leads to this one.
 const TARGET_PORT: u16 = 81;
 
-/// Lets a task start while those of all other cases start too, which takes up to a minute on two busy
-/// cores. It then waits for its port until the command explains that.
+/// Lets a task start while those of the other waiting cases start too, also on two busy cores. It then
+/// waits for its port until the command explains that.
 pub(super) const SHORT_TIMEOUT: &str = "100s";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use swarm_tests::scenario::{Check, CheckOrder, Scenario};
 use swarm_tests::services::{remove, swarm, swarm_stdout};
 
 use super::{TestStack, expect_exit};
-use faults::Fault;
+use faults::{Detection, Fault};
 use site::request_page;
 use ways::Way;
 
@@ -38,27 +38,37 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("verdicts", CheckOrder::Independent, || Cluster::formed(1, 1), CHECKS)]
 }
 
-/// The cases mostly wait, so all run at once, each with its own service and port.
+/// The crash loops run first and alone, because they would delay the starts of the other cases
+/// beyond their timeouts.
 fn reports_agree_with_the_site(cluster: &Cluster) -> Result<()> {
     let table = Way::ALL.into_iter().flat_map(|way| Fault::ALL.map(|fault| (way, fault)));
+    let (waiting, failing): (Vec<_>, Vec<_>) = table
+        .zip(FIRST_PORT..)
+        .partition(|((_, fault), _)| fault.detection() == Detection::Timeout);
 
-    let failures = thread::scope(|scope| {
-        let mut cases = Vec::new();
-        for ((way, fault), port) in table.zip(FIRST_PORT..) {
-            cases.push((way, fault, scope.spawn(move || way.check(cluster, fault, port))));
+    let mut failures = check_at_once(cluster, failing);
+    failures.extend(check_at_once(cluster, waiting));
+
+    ensure!(failures.is_empty(), "{}\n{}", failures.join("\n"), cluster.logs());
+    Ok(())
+}
+
+/// Returns the failures. Each case has its own service and port.
+fn check_at_once(cluster: &Cluster, cases: Vec<((Way, Fault), u16)>) -> Vec<String> {
+    thread::scope(|scope| {
+        let mut running = Vec::new();
+        for ((way, fault), port) in cases {
+            running.push((way, fault, scope.spawn(move || way.check(cluster, fault, port))));
         }
 
         let mut failures = Vec::new();
-        for (way, fault, case) in cases {
+        for (way, fault, case) in running {
             if let Err(error) = case.join().expect("no case panics") {
                 failures.push(format!("== {way:?} with {fault:?}: {error:#}"));
             }
         }
         failures
-    });
-
-    ensure!(failures.is_empty(), "{}\n{}", failures.join("\n"), cluster.logs());
-    Ok(())
+    })
 }
 
 fn late_servers_drop_no_request(cluster: &Cluster) -> Result<()> {
