@@ -46,7 +46,7 @@ run_test_all() {
 	step "set up" sh scripts/setup.sh web unit hosts demo test
 	keep_root
 	# The downloads mostly wait for the network.
-	step "download tools and build images" download &
+	step "download tools and build images" download_for_checks &
 	downloads=$!
 
 	step "build the web UI" sh scripts/web.sh
@@ -89,17 +89,6 @@ build_selected_programs() {
 		step "build the programs" build_programs
 		runner=cluster-tests
 	fi
-}
-
-# A background command would ignore SIGINT. A failed download does not stop the others.
-download() {
-	result=0
-	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode oidc-provider restic moto || result=$?
-	[ "$result" -le 1 ] || return "$result"
-	# Only `make test-long` and the benchmarks need these.
-	images=$(ls examples/images | grep -vx 'galera\|haproxy\|ledgers\|patroni\|redis\|tomcat\|wordpress')
-	# shellcheck disable=SC2086 # One argument for each image.
-	env --default-signal sh examples/images.sh --make $images && return "$result"
 }
 
 # Prints Cargo's messages for the runner, which runs what is built while the rest compiles.

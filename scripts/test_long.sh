@@ -22,7 +22,7 @@ run_test() {
 }
 
 run_settings() {
-	sh scripts/fetch.sh oldest-docker newest-docker sshd moto && sh examples/images.sh --make etcd prometheus node-exporter || return
+	sh scripts/setup.sh web demo test && sh scripts/web.sh && download_for_checks || return
 	run_checks SWARM_ALL_CASES=yes "" --sizes test-long
 }
 

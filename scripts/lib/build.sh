@@ -54,6 +54,18 @@ build_optimized() {
 	)
 }
 
+# Gets the tools and images of the checks on hosts. A background command would ignore SIGINT.
+# A failed download does not stop the others.
+download_for_checks() {
+	result=0
+	env --default-signal sh scripts/fetch.sh oldest-docker newest-docker sshd ntfy balancers python-clients dockerode oidc-provider restic moto || result=$?
+	[ "$result" -le 1 ] || return "$result"
+	# Only `make test-long` and the benchmarks need these.
+	images=$(ls examples/images | grep -vx 'galera\|haproxy\|ledgers\|patroni\|redis\|tomcat\|wordpress')
+	# shellcheck disable=SC2086 # One argument for each image.
+	env --default-signal sh examples/images.sh --make $images && return "$result"
+}
+
 # usage: replay_seed SEED. It shares the build of the tests, so that an edit compiles quickly.
 replay_seed() {
 	build --bins --package swarm-simulation && "$target/debug/swarm-simulation" --seed "$1"

@@ -26,7 +26,7 @@ use clap::Parser;
 
 use crate::scenario::{Outcome, Scenario, full_name};
 use results::Results;
-use size::Size;
+use size::{Selection, Size};
 
 /// A cluster spends CPU time on health checks and heartbeats while it exists, so more of them at
 /// once only take longer.
@@ -71,20 +71,17 @@ struct Options {
 /// Runs what the command line selects. The longest scenarios should come first.
 pub fn main(all: &[Scenario]) -> ExitCode {
     let options = Options::parse();
-    let filter = &options.filter;
+    let selection = Selection { filter: &options.filter, sizes: &options.sizes };
     if let Some(name) = &options.scenario {
-        return scenarios::run_in_this_process(all, name, filter);
+        return scenarios::run_in_this_process(all, name, selection);
     }
 
-    let selected: Vec<_> = all
-        .iter()
-        .filter(|scenario| options.sizes.contains(&Size::of_scenario(scenario.name())))
-        .filter(|scenario| !scenario.select(filter).is_empty())
-        .collect();
+    let selected: Vec<_> =
+        all.iter().filter(|scenario| !scenario.select(selection).is_empty()).collect();
     if options.list {
         for scenario in selected {
             scenario
-                .select(filter)
+                .select(selection)
                 .iter()
                 .for_each(|check| println!("{}", full_name(scenario.name(), check)));
         }
@@ -105,7 +102,7 @@ pub fn main(all: &[Scenario]) -> ExitCode {
         let jobs = options.jobs.unwrap_or_else(|| count_scenario_jobs(cores, read_available_kib()));
         let rounds = iter::repeat_n(&selected, options.repeat).flatten();
         run_in_parallel(rounds, jobs, |scenario| {
-            scenarios::run_process(scenario, filter, &results)
+            scenarios::run_process(scenario, selection, &results)
         });
     });
 

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use swarm_testkit::{Cluster, MissingPrerequisite, Testbed};
 
+use crate::size::Selection;
+
 /// A check that takes longer has hung.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(1200);
 
@@ -103,10 +105,9 @@ impl Scenario {
         self.name
     }
 
-    /// Returns the checks whose full name contains `filter`, and the checks that they build on.
-    #[must_use]
-    pub fn select(&self, filter: &str) -> Vec<&'static str> {
-        let matches = |check: &&&'static str| full_name(self.name, check).contains(filter);
+    /// Returns the checks of the selection, and the checks that they build on.
+    pub(crate) fn select(&self, selection: Selection<'_>) -> Vec<&'static str> {
+        let matches = |check: &&&'static str| selection.includes(self.name, check);
         match self.order {
             CheckOrder::Independent => self.checks.iter().filter(matches).copied().collect(),
             CheckOrder::Sequence => {
@@ -215,6 +216,11 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::size::Size;
+
+    fn named(filter: &str) -> Selection<'_> {
+        Selection { filter, sizes: &[Size::TestAll] }
+    }
 
     fn passing_check((): &()) -> Result<()> {
         Ok(())
@@ -226,7 +232,7 @@ mod tests {
 
     fn outcomes(scenario: &Scenario, filter: &str) -> Vec<String> {
         let mut all = Vec::new();
-        scenario.run(&scenario.select(filter), &mut |name, outcome, _| {
+        scenario.run(&scenario.select(named(filter)), &mut |name, outcome, _| {
             all.push(format!("{name}: {outcome:?}"))
         });
         all
@@ -252,12 +258,22 @@ mod tests {
     #[test]
     fn a_sequence_runs_what_a_check_builds_on_and_stops_at_a_failure() {
         let scenario = Scenario::new("numbers", CheckOrder::Sequence, || Ok(()), CHECKS);
-        assert_eq!(scenario.select("three"), ["one", "two", "three"]);
-        assert!(scenario.select("five").is_empty());
+        assert_eq!(scenario.select(named("three")), ["one", "two", "three"]);
+        assert!(scenario.select(named("five")).is_empty());
         assert_eq!(
             outcomes(&scenario, "three")[2],
             r#"three: Skipped("it builds on \"two\", which did not pass")"#
         );
+    }
+
+    #[test]
+    fn a_slow_check_runs_only_in_the_long_tests() {
+        let slow = "one node runs the shop";
+        let checks: &[Check<()>] = &[("one", passing_check), (slow, passing_check)];
+        let scenario = Scenario::new("demo", CheckOrder::Independent, || Ok(()), checks);
+
+        assert_eq!(scenario.select(named("")), ["one"]);
+        assert_eq!(scenario.select(Selection { filter: "", sizes: &[Size::TestLong] }), [slow]);
     }
 
     #[test]

@@ -9,18 +9,23 @@ use anyhow::{Context, Result, ensure};
 
 use super::results::Results;
 use crate::scenario::{Outcome, Scenario, full_name};
+use crate::size::Selection;
 
 /// Starts the result lines of a scenario's process. Other lines are output of the current check.
 const RESULT_PREFIX: char = '\u{1}';
 
 /// Runs one scenario and reports to the runner over standard output.
-pub(super) fn run_in_this_process(scenarios: &[Scenario], name: &str, filter: &str) -> ExitCode {
+pub(super) fn run_in_this_process(
+    scenarios: &[Scenario],
+    name: &str,
+    selection: Selection<'_>,
+) -> ExitCode {
     let Some(scenario) = scenarios.iter().find(|scenario| scenario.name() == name) else {
         eprintln!("there is no scenario {name:?}");
         return ExitCode::FAILURE;
     };
     swarm_testkit::back_off_slow_probes();
-    scenario.run(&scenario.select(filter), &mut |check, outcome, took| {
+    scenario.run(&scenario.select(selection), &mut |check, outcome, took| {
         let (word, text) = match outcome {
             Outcome::Passed => ("passed", String::new()),
             Outcome::Failed(text) => ("failed", text),
@@ -36,11 +41,11 @@ pub(super) fn run_in_this_process(scenarios: &[Scenario], name: &str, filter: &s
 
 /// Runs a scenario in a child process. The first check that it does not report has failed, and the
 /// rest are skipped.
-pub(super) fn run_process(scenario: &Scenario, filter: &str, results: &Results) {
+pub(super) fn run_process(scenario: &Scenario, selection: Selection<'_>, results: &Results) {
     let started_at = Instant::now();
-    let mut unreported: VecDeque<_> = scenario.select(filter).into();
+    let mut unreported: VecDeque<_> = scenario.select(selection).into();
     let mut output = String::new();
-    let ended = read_reports(scenario.name(), filter, |line| {
+    let ended = read_reports(scenario.name(), selection, |line| {
         let Some((word, took, check)) = parse(line) else {
             output.push_str(line);
             output.push('\n');
@@ -79,13 +84,18 @@ pub(super) fn run_process(scenario: &Scenario, filter: &str, results: &Results) 
 }
 
 /// Starts the process and passes each line of its output to `on_line`.
-fn read_reports(scenario: &str, filter: &str, mut on_line: impl FnMut(&str)) -> Result<()> {
+fn read_reports(
+    scenario: &str,
+    selection: Selection<'_>,
+    mut on_line: impl FnMut(&str),
+) -> Result<()> {
     let (reader, writer) = std::io::pipe()?;
     // In its own session the scenario gets the same share of the CPU as each of its daemons.
     let mut command = Command::new("setsid");
     command.arg(std::env::current_exe()?);
     command
-        .args(["--scenario", scenario, "--", filter])
+        .args(selection.sizes.iter().map(|size| format!("--sizes={}", size.name())))
+        .args(["--scenario", scenario, "--", selection.filter])
         .stdin(Stdio::null())
         .stdout(writer.try_clone()?)
         .stderr(writer);
