@@ -10,6 +10,9 @@
 
   let { service }: { service: ServiceDetail } = $props();
   const amounts = ({ CPU, Memory }: ServiceDetail["Limits"]) => [CPU && cores(CPU), Memory && bytes(Memory)].filter(Boolean).join(", ");
+
+  let showsValues = $state(false);
+  const variables = $derived(showsValues ? service.Env : service.Env.map((variable) => variable.replace(/=.*/s, "=<redacted>")));
 </script>
 
 {#snippet lines(name: string, values: string[])}
@@ -21,11 +24,16 @@
 
 <div class="columns">
   <section class="card">
-    <header><h2>Container</h2></header>
+    <header>
+      <h2 class="grow nowrap">Container</h2>
+      {#if can("env") && service.Env.length && !showsValues}
+        <button class="button" onclick={() => (showsValues = true)}>Show values</button>
+      {/if}
+    </header>
     <dl class="padded">
       {@render lines("Image", [service.Image])}
       {@render lines("Command", [join(service.Command)])}
-      {@render lines("Environment", service.Env)}
+      {@render lines("Environment", variables)}
       {@render lines(
         "Mounts",
         service.Mounts.map((mount) => `${mount.Source || mount.Type} → ${mount.Target}${mount.ReadOnly ? " (read-only)" : ""}`),

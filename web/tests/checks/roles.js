@@ -13,7 +13,18 @@ export default async function ({ logIn }) {
   await checkViewer(await logIn({ user: "vera" }), task);
   const deployer = await logIn({ user: "dora" });
   await checkDeployer(deployer);
-  await checkStoredText(deployer, await logIn());
+  const admin = await logIn();
+  await checkHiddenValues(admin);
+  await checkStoredText(deployer, admin);
+}
+
+async function checkHiddenValues(admin) {
+  await visit(admin, "services/bank_vault");
+  await follow(admin, "Configuration");
+  await see(admin, "PIN=<redacted>");
+  assert.doesNotMatch(await admin.content(), /four-two/);
+  await press(admin, "Show values");
+  await see(admin, "PIN=four-two");
 }
 
 async function checkStoredText(deployer, admin) {
@@ -37,6 +48,7 @@ async function checkViewer(page, task) {
   await expectAbsent(page, "link", ["Alerts", "Users", "Audit log", "Logs", /Terminal/, /Log of/]);
   await follow(page, "Configuration");
   await see(page, "PIN");
+  await expectAbsent(page, "button", ["Show values"]);
   assert.doesNotMatch(await page.content(), /four-two/);
 
   for (const path of ["services", "stacks/bank", "nodes", "nodes/h1", "networks", "secrets", "configs"]) {
