@@ -103,6 +103,13 @@ fn shown_value<'a>(path: &str, value: &'a str) -> &'a str {
     }
 }
 
+/// Returns the first word of a command line without the value of a variable. The arguments may hold
+/// passwords, also if the client has quoted them together with the program.
+#[must_use]
+pub fn program_of(command: &str) -> &str {
+    command.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default()
+}
+
 /// Hides the login of a URL, and the value of an option such as `password=`, in the error of
 /// another program. The rest of the error stays, because it names the cause.
 #[must_use]
@@ -181,6 +188,15 @@ mod tests {
             ("https://host/web@sha256:12 is gone", "https://host/web@sha256:12 is gone"),
         ] {
             assert_eq!(hide_logins(error), expected);
+        }
+    }
+
+    #[test]
+    fn a_command_line_keeps_only_its_program() {
+        for (command, expected) in
+            [("login -p abc", "login"), ("login\tabc", "login"), ("PW=abc login", "PW"), ("", "")]
+        {
+            assert_eq!(program_of(command), expected);
         }
     }
 

@@ -16,6 +16,7 @@ use swarm_state::{Change, Cluster, Key, Object, State};
 use swarm_types::{
     ServiceSpec,
     access::{AuditRecord, Verdict, stack_of},
+    private_values::program_of,
 };
 use tokio::time::Instant;
 
@@ -97,8 +98,7 @@ pub fn describe_remote_access(state: &State, access: &AccessRecord) -> Option<Au
         access.container_name.clone()
     };
     let stack = task.and_then(|task| stack_of(state.task_owner_labels(task)?));
-    // Arguments and variables may hold passwords.
-    let program = attribute("command").and_then(|command| command.split(['=', ' ']).next());
+    let program = attribute("command").map(program_of);
     let caller = Caller::from_header(attribute("client").unwrap_or_default());
 
     Some(AuditRecord {
@@ -126,9 +126,7 @@ pub fn record_dump(
         SpecAuthor::Admin => BACKUP_CLIENT,
         SpecAuthor::Deployer { name, .. } => name,
     };
-    // Arguments and variables may hold passwords.
-    let program =
-        dump.command.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default();
+    let program = program_of(&dump.command);
     let record = AuditRecord {
         time: crate::now(),
         user: user.to_owned(),

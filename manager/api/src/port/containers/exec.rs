@@ -22,6 +22,7 @@ use swarm_admission::{
 use swarm_engine_api::decode;
 use swarm_protocol::Subject;
 use swarm_rpc::exec_stream::splice;
+use swarm_types::private_values::program_of;
 
 /// The node receives only these fields.
 #[derive(Default, Serialize, Deserialize)]
@@ -71,9 +72,7 @@ pub(in crate::port) async fn create(mut call: PortRequest) -> ApiResult {
     )?;
     let stream = enter_task(&call.context, &call.view, &proof, None).await?;
 
-    // Arguments may hold passwords, also if the client has quoted them together with the program.
-    let program =
-        config.cmd.first().and_then(|program| program.split(['=', ' ']).next()).unwrap_or_default();
+    let program = config.cmd.first().map_or("", |word| program_of(word));
     container.record_access(&call, program.to_owned()).await?;
 
     let created: Value = read_json(send(stream, request).await?).await?;
