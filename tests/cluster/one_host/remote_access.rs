@@ -282,7 +282,7 @@ fn signals_reach_the_container_and_the_events(cluster: &Cluster) -> Result<()> {
         format,
     ];
     let hosts = format!("uid 0 {} {}", cluster.host(2).hostname(), cluster.host(3).hostname());
-    let expected = ["exec echo a b", "kill USR1", "logs -", "restart -", "stop -"]
+    let expected = ["exec echo", "kill USR1", "logs -", "restart -", "stop -"]
         .map(|operation| format!("{hosts} {operation}"));
     cluster.until("the events on the other manager", TIMEOUT, || {
         let mut lines = cluster.docker(1, &events)?.lines()?;

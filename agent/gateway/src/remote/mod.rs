@@ -35,6 +35,7 @@ use swarm_protocol::{
     Caller, calls,
     node_stream::{ContainerLocation, NodeSummary},
 };
+use swarm_types::private_values::program_of;
 use tokio::time::{Instant, timeout_at};
 
 /// A search skips the nodes that have not responded by then. A mistyped name takes this long while
@@ -336,22 +337,13 @@ impl RemoteAccess<'_> {
         // The node receives the parsed form, so that a duplicate key cannot hide the command from
         // the events.
         let config: Value = body::decode(&config)?;
-        let fields = config
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter(|(key, _)| key.eq_ignore_ascii_case("cmd"));
-        let command: Vec<_> = fields
-            .flat_map(|(_, words)| words.as_array().into_iter().flatten())
-            .filter_map(Value::as_str)
-            .collect();
 
         self.nodes
             .record_access(
                 self.caller,
                 container,
                 operation,
-                [("command".to_owned(), command.join(" "))].into(),
+                [("command".to_owned(), name_programs(&config))].into(),
             )
             .await?;
 
@@ -366,6 +358,35 @@ impl RemoteAccess<'_> {
     }
 }
 
+/// Names the program of an exec for its event. The engine accepts the key `Cmd` in any case, so a
+/// request may have several.
+fn name_programs(config: &Value) -> String {
+    let fields = config.as_object().into_iter().flatten();
+    let programs: Vec<_> = fields
+        .filter(|(key, _)| key.eq_ignore_ascii_case("cmd"))
+        .filter_map(|(_, words)| words[0].as_str())
+        .map(program_of)
+        .collect();
+    programs.join(" ")
+}
+
 fn not_found(name: &str, reason: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, format!("No such container: {name} ({reason})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_event_of_an_exec_names_each_program_and_no_argument() {
+        for (config, expected) in [
+            (json!({"Cmd": ["mysql", "-phunter2"]}), "mysql"),
+            (json!({"Cmd": ["mysql -phunter2"]}), "mysql"),
+            (json!({"Cmd": ["true"], "cmd": ["mysql", "-phunter2"]}), "true mysql"),
+            (json!({"Cmd": null}), ""),
+        ] {
+            assert_eq!(name_programs(&config), expected, "{config}");
+        }
+    }
 }
