@@ -21,6 +21,9 @@ const WORD_ENDS: [char; 5] = [' ', '\n', '"', ',', '&'];
 /// The ends of the names of options that hold a password, in lower case.
 const PASSWORD_KEYS: [&str; 5] = ["pass=", "passwd=", "password=", "secret=", "token="];
 
+/// A shorter value, such as `1` or `true`, also occurs by chance in the lines of a log.
+const QUOTED_VALUE_BYTES_MIN: usize = 6;
+
 /// Hides the values in a plan or a diff. The names of variables, labels and options stay.
 pub fn hide_values(changes: &mut [ObjectChange]) {
     changes.iter_mut().flat_map(|change| &mut change.fields).for_each(hide_field_values);
@@ -110,6 +113,27 @@ pub fn program_of(command: &str) -> &str {
     command.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default()
 }
 
+/// Hides the logins and the values of a task's variables in a part of its log. `variables` has
+/// entries such as `NAME=VALUE`. A value that the task has encoded stays.
+#[must_use]
+pub fn hide_values_in_log(log: &str, variables: &[String]) -> String {
+    // The part may begin in the middle of a value with several lines, such as a key.
+    let mut values: Vec<&str> = variables
+        .iter()
+        .filter_map(|variable| variable.split_once('='))
+        .flat_map(|(_, value)| value.lines())
+        .filter(|line| line.len() >= QUOTED_VALUE_BYTES_MIN)
+        .collect();
+    // A value may contain a shorter one.
+    values.sort_by_key(|value| std::cmp::Reverse(value.len()));
+
+    let mut shown = log.to_owned();
+    for value in values {
+        shown = shown.replace(value, REDACTED);
+    }
+    hide_logins(&shown)
+}
+
 /// Hides the login of a URL, and the value of an option such as `password=`, in the error of
 /// another program. The rest of the error stays, because it names the cause.
 #[must_use]
@@ -188,6 +212,21 @@ mod tests {
             ("https://host/web@sha256:12 is gone", "https://host/web@sha256:12 is gone"),
         ] {
             assert_eq!(hide_logins(error), expected);
+        }
+    }
+
+    #[test]
+    fn a_log_loses_its_logins_and_the_values_of_variables() {
+        let variables =
+            ["USER=hunter", "PW=hunter22", "KEY=first line\nsecond line", "TRIES=3", "BARE"]
+                .map(String::from);
+
+        for (log, expected) in [
+            ("hunter22 was refused 3 times\n", "<redacted> was refused 3 times\n"),
+            ("second line\nis no key", "<redacted>\nis no key"),
+            ("dial tcp://me:abc@host", "dial tcp://<redacted>@host"),
+        ] {
+            assert_eq!(hide_values_in_log(log, &variables), expected);
         }
     }
 

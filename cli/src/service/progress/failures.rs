@@ -3,7 +3,9 @@
 use crate::cli::Cli;
 use crate::service::logs::read_tail;
 use std::time::Duration;
-use swarm_types::{Availability, Node, NodeState, Task, TaskState};
+use swarm_types::{
+    Availability, Node, NodeState, Task, TaskState, private_values::hide_values_in_log,
+};
 
 const LOG_LINES: usize = 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,7 +25,10 @@ pub(crate) async fn fetch_failure_report(service: &str, task: &Task, cli: &Cli) 
         String::new()
     };
 
-    describe_failure(service, task, node.as_ref(), &log)
+    // The report often ends in the log of a CI job.
+    let container = task.spec.container_spec.as_ref();
+    let variables = container.map_or(&[][..], |container| &container.env);
+    describe_failure(service, task, node.as_ref(), &hide_values_in_log(&log, variables))
 }
 
 /// The wait needs running tasks, except for a job.
