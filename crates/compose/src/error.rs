@@ -22,6 +22,13 @@ pub enum ComposeError {
         names.join(", ")
     )]
     UnreadDotEnv { path: PathBuf, names: Vec<String> },
+    /// `${PW}` would be empty or have its default, although the file may have the password.
+    #[error(
+        "cannot read {}, which may define {name}: {reason}; make the file readable, or set the \
+         variable yourself",
+        path.display()
+    )]
+    UnreadableDotEnv { path: PathBuf, name: String, reason: String },
     #[error("unsupported Compose file version: {version}")]
     Version { version: String },
     #[error("version mismatched between two composefiles : {first} and {second}")]

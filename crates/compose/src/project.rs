@@ -25,6 +25,8 @@ pub struct Project {
     pub(crate) missing_variables: BTreeSet<String>,
     /// Without `--compose`, the variables through which each `.env` would change a value.
     pub(crate) unread_variables: BTreeMap<PathBuf, Vec<String>>,
+    /// Without `--compose`, the first unset variable that an unreadable `.env` may define.
+    pub(crate) unknown_variable: Option<UnknownVariable>,
     /// The keys of the services whose profiles are all off. The tree lacks them.
     pub(crate) disabled_services: BTreeSet<String>,
     pub(crate) version: String,
@@ -36,6 +38,14 @@ pub struct Project {
     pub(crate) dialect_differences: DialectDifferences,
     /// The options whose keys the conversion applies. A loaded project has none.
     pub host_options: Vec<swarm_types::host_access::HostOption>,
+}
+
+/// An unset variable beside a `.env` that cannot be read.
+#[derive(Debug, Clone)]
+pub(crate) struct UnknownVariable {
+    pub(crate) name: String,
+    pub(crate) path: PathBuf,
+    pub(crate) reason: String,
 }
 
 impl Project {

@@ -712,3 +712,33 @@ fn an_update_policy_names_a_failure_action_only_if_the_file_does() {
         assert_eq!(config.failure_action, expected, "{policy}");
     }
 }
+
+#[test]
+fn an_unreadable_dot_env_fails_a_file_with_an_unset_variable() {
+    let denied = ReadError { kind: std::io::ErrorKind::PermissionDenied, reason: "denied".into() };
+    let options = LoadOptions {
+        dialect: Default::default(),
+        variables: &variable,
+        read: &|_| Err(denied.clone()),
+        interpolate: true,
+        budget: swarm_compose::Budget::default(),
+        profiles: &[],
+    };
+    let refusal = "cannot read /app/.env, which may define PW: denied; make the file readable, or \
+                   set the variable yourself";
+
+    for (entry, expected) in [
+        ("A=${PW}", Some(refusal)),
+        ("A=${PW:-changeme}", Some(refusal)),
+        ("PW", Some(refusal)),
+        ("A=${TAG}", None),
+    ] {
+        let text = format!("services: {{db: {{image: db, environment: ['{entry}']}}}}");
+        let source = Source { name: "0.yml".into(), dir: PathBuf::from("/app"), text };
+        let project = load(&[source], &options).expect("the file is valid");
+
+        let error = project.stack("shop", &options).err().map(|error| error.to_string());
+
+        assert_eq!(error.as_deref(), expected, "{entry}");
+    }
+}

@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::work_budget::{Budget, VALUE_COST, text_cost};
 use crate::{ComposeError, Dialect, Lookup};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The variables of env files. A later file overrides an earlier one, and can refer to it.
 #[derive(Default)]
@@ -16,6 +16,8 @@ pub(super) struct DotEnv {
     pub(super) values: BTreeMap<String, String>,
     /// The file with the first use of each unset variable, by its name.
     pub(super) unset_variables: BTreeMap<String, String>,
+    /// A file that exists and cannot be read, with the reason.
+    pub(super) read_failure: Option<(PathBuf, String)>,
 }
 
 impl DotEnv {

@@ -85,6 +85,7 @@ pub fn load_from(
 
     let missing_variables = std::mem::take(&mut warnings.missing_variables);
     let unread_variables = find_unread_variables(&warnings);
+    let unknown_variable = warnings.unknown_variable.take();
     let (warnings, dialect_differences) = warnings.into_messages();
     match result {
         Ok(project) => Ok(Project {
@@ -92,6 +93,7 @@ pub fn load_from(
             dialect_differences,
             missing_variables,
             unread_variables,
+            unknown_variable,
             ..project
         }),
         Err(error) => Err(LoadError {

@@ -6,6 +6,7 @@ use super::interpolate::Expansion;
 use super::warnings::LoadWarnings;
 use crate::error::Result;
 use crate::node::scalar;
+use crate::project::UnknownVariable;
 use crate::value::{Mapping, Value};
 use crate::work_budget::VALUE_COST;
 use crate::{ComposeError, Dialect, LoadOptions};
@@ -99,6 +100,9 @@ impl<'a> VariableScope<'a> {
                     Ok(())
                 }
                 Err(error) => {
+                    if !error.is_missing() {
+                        dot_env.read_failure = Some((path.clone(), error.reason.clone()));
+                    }
                     Err(ComposeError::Unreadable { path: path.clone(), reason: error.reason })
                 }
             });
@@ -200,6 +204,9 @@ impl<'a> VariableScope<'a> {
         {
             expansion.unset.iter().for_each(|name| self.report_if_unset(name, warnings));
         }
+        if let Some(name) = expansion.unset.first() {
+            self.report_if_unreadable(name, warnings);
+        }
 
         result
     }
@@ -234,15 +241,35 @@ impl<'a> VariableScope<'a> {
             warnings.missing_variables.insert(name.to_owned());
         } else if let Some((file, _)) = self.find_in_dot_env(name) {
             warnings.dot_env_variables.entry(file.to_owned()).or_default().insert(name.to_owned());
+        } else {
+            self.report_if_unreadable(name, warnings);
+        }
+    }
+
+    /// Takes the name of an unset variable.
+    fn report_if_unreadable(&self, name: &str, warnings: &mut LoadWarnings) {
+        if let Some(parent) = self.parent {
+            parent.report_if_unreadable(name, warnings);
+        }
+
+        if warnings.unknown_variable.is_none()
+            && let Some((path, reason)) = self.dot_env().read_failure.clone()
+        {
+            warnings.unknown_variable =
+                Some(UnknownVariable { name: name.to_owned(), path, reason });
         }
     }
 
     /// Returns the file and the value.
     fn find_in_dot_env(&self, name: &str) -> Option<(&Path, &str)> {
-        // Only a project without `--compose` reads the file here. It does not use the values, so an
-        // error does not matter.
-        let values = || &self.dot_env.get_or_init(|| self.read_files().0).values;
+        let values = || &self.dot_env().values;
         let own = || Some((self.files.paths().last()?.as_path(), values().get(name)?.as_str()));
         self.parent.and_then(|parent| parent.find_in_dot_env(name)).or_else(own)
+    }
+
+    /// Only a project without `--compose` reads the file here. It does not use the values, so an
+    /// invalid line does not matter.
+    fn dot_env(&self) -> &DotEnv {
+        self.dot_env.get_or_init(|| self.read_files().0)
     }
 }

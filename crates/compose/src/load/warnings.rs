@@ -2,6 +2,7 @@
 //! be a password.
 
 use crate::dialect::DialectDifferences;
+use crate::project::UnknownVariable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -15,6 +16,8 @@ pub(super) struct LoadWarnings {
     pub(super) dialect_differences: DialectDifferences,
     /// The variables through which each `.env` would change the result.
     pub(super) dot_env_variables: BTreeMap<PathBuf, BTreeSet<String>>,
+    /// The first unset variable that an unreadable `.env` may define.
+    pub(super) unknown_variable: Option<UnknownVariable>,
     /// Why `docker stack` gets another value, by key path.
     pub(super) differences: BTreeMap<String, &'static str>,
     /// `docker stack` has no result to differ from, because it lacks `include`, `extends` and

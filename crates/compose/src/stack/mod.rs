@@ -117,6 +117,13 @@ impl Project {
         if let Some((path, names)) = self.unread_variables.first_key_value() {
             return Err(ComposeError::UnreadDotEnv { path: path.clone(), names: names.clone() });
         }
+        if let Some(unknown) = self.unknown_variable.clone() {
+            return Err(ComposeError::UnreadableDotEnv {
+                path: unknown.path,
+                name: unknown.name,
+                reason: unknown.reason,
+            });
+        }
 
         let stack = self.convert(namespace, load_options)?;
         unsupported::check_confining_keys(&self.context(namespace, load_options)?)?;

@@ -112,7 +112,9 @@ impl LineIndex {
                 self.find(|entry| entry.path.starts_with(&path) && is_port(&entry.text))
                     .or_else(|| self.find_path(&path))
             }
-            ComposeError::UnreadDotEnv { .. } | ComposeError::TooComplex => None,
+            ComposeError::UnreadDotEnv { .. }
+            | ComposeError::UnreadableDotEnv { .. }
+            | ComposeError::TooComplex => None,
         };
 
         vec![Diagnostic { message: error.to_string(), is_error: true, line }]
