@@ -122,10 +122,10 @@ fn plan_release_times(
     let mut times = ReleaseTimes::new();
 
     for name in stored.keys().chain(&claims.recorded).chain(&claims.mounted) {
-        if claims.superseded.contains(name) {
-            continue;
-        }
-        if claims.protects(name) || claims.mounted.contains(name) {
+        // The source of a move is not in use, although an ended task mounts it. It gets the period,
+        // because it is the only copy if the target is lost.
+        let is_mounted = claims.mounted.contains(name) && !claims.superseded.contains(name);
+        if claims.protects(name) || is_mounted {
             times.insert(name.clone(), None);
             continue;
         }
@@ -210,7 +210,17 @@ mod tests {
     fn the_source_of_a_move_is_not_kept_for_its_ended_task() {
         let moved = VolumeClaims { superseded: data(), recorded: data(), ..mounted() };
 
-        assert_eq!(judge_after(&[(1, &mounted()), (2, &moved)]), None);
+        assert_eq!(judge_after(&[(1, &mounted()), (2, &moved), (9, &moved)]), None);
+    }
+
+    #[test]
+    fn the_source_of_a_move_outlasts_its_service_because_the_target_may_be_lost() {
+        let removed = VolumeClaims { superseded: data(), ..released() };
+        let moved = VolumeClaims { protected: data(), ..removed.clone() };
+
+        let retention = judge_after(&[(1, &mounted()), (2, &moved), (30, &removed)]);
+
+        assert_eq!(retention, Some(Retention::Until(day(37))));
     }
 
     #[tokio::test]

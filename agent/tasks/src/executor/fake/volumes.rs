@@ -110,7 +110,8 @@ impl<H: Hooks> FakeEngine<H> {
     pub fn prune_volumes(&self) -> Vec<String> {
         let Some(claims) = self.protected_tx.borrow().clone() else { return Vec::new() };
 
-        // No test lasts as long as the retention of a removed service's data.
+        // No test lasts as long as the retention of a removed service's data. That of a superseded
+        // copy counts as expired, so that a test finds one that has the newest writes.
         let mut kept = claims.protected;
         let retained = claims.recorded.into_iter().chain(claims.mounted);
         kept.extend(retained.filter(|name| !claims.superseded.contains(name)));
