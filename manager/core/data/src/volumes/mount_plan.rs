@@ -5,6 +5,9 @@
 //!
 //! A plan is derived from the specs, the settings of the cluster and the records, and is never
 //! stored. A label only overrides one of its fields.
+//!
+//! The backup is no field of the plan, because it also concerns mounts without a record, such as an
+//! NFS volume or the bind of a global service. `backups/needs.rs` judges it.
 
 use super::{
     mounts::{accepts_loss, own_claims},

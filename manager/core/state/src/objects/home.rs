@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 ///
 /// For example, `db` and `web` have the constraint `node.id==n1`, and a restore has brought their
 /// data to n4. All their revisions keep that text, and it now stands for n4. A tie without a stored
-/// home stands for the nodes that it names.
+/// home stands for the nodes that it names, so the state of an earlier release needs no conversion.
+///
+/// The copies of a volume have a record of their own, because each slot may have another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
     /// Empty for a service outside a stack.
