@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::{HeaderValue, Response, header};
 use std::{convert::Infallible, time::Duration};
-use swarm_access::{View, resolve::ResolveError};
+use swarm_access::{View, kept_logs_start, resolve::ResolveError};
 use swarm_admission::{
     ApiError,
     commit::require_cluster,
@@ -79,6 +79,7 @@ fn parse_search(request: &ApiRequest, view: &View) -> Result<LogQuery, ApiError>
     let query = LogQuery {
         kept: if includes_kept {
             KeptLogScope::new(&view.state, &source, &view.principal.rights)
+                .map(|scope| scope.starting_at(|stack| kept_logs_start(view, stack)))
         } else {
             None
         },

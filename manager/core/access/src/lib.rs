@@ -39,7 +39,8 @@
 //! - `registries.rs` chooses the login for a pull or a look-up.
 //! - `stack_budget/` charges a stack for the copies of its specs before they exist. A new copy per
 //!   task, target or network needs a term in its `cost.rs`.
-//! - `names.rs` decides which stack owns a name.
+//! - `names.rs` decides which stack owns a name, and `reused_names.rs` what a later stack with the
+//!   same name inherits.
 //! - `credentials.rs` records the issuers of a credential, and suspends all after a recovery.
 //! - `sso/` turns a verified token into a user, and `expiry.rs` lets a deployment outlast it.
 
@@ -60,6 +61,7 @@ mod policy;
 pub mod proofs;
 mod quota;
 mod registries;
+mod reused_names;
 mod scaling;
 mod stack_budget;
 mod stack_defaults;
@@ -88,6 +90,7 @@ pub use registries::{
     check_login_scope, credentials_for_lookup, credentials_for_service, credentials_for_template,
     login_for_service,
 };
+pub use reused_names::kept_logs_start;
 pub use scaling::scaled_spec;
 pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use stack_defaults::{

@@ -1,10 +1,11 @@
 //! Decides which logs of removed tasks and services a request reads.
 
 use super::LogSource;
+use std::collections::BTreeMap;
 use swarm_protocol::logs::{KeptLog, KeptLogSelector};
 use swarm_state::{Key, State};
 use swarm_types::{
-    ServiceId,
+    ServiceId, Timestamp,
     access::{Rights, stack_of},
 };
 
@@ -13,6 +14,8 @@ use swarm_types::{
 pub struct KeptLogScope {
     pub(super) selector: KeptLogSelector,
     rights: Rights,
+    /// By the name of the stack.
+    starts: BTreeMap<String, Timestamp>,
 }
 
 impl KeptLogScope {
@@ -39,7 +42,23 @@ impl KeptLogScope {
             }
         };
 
-        Some(Self { selector, rights: rights.clone() })
+        Some(Self { selector, rights: rights.clone(), starts: BTreeMap::new() })
+    }
+
+    /// Hides the earlier lines of the removed services in each stack that the rights name.
+    #[must_use]
+    pub fn starting_at(self, start_of: impl Fn(&str) -> Timestamp) -> Self {
+        let stacks = self.rights.stacks.iter();
+        let starts = stacks.map(|stack| (stack.clone(), start_of(stack))).collect();
+        Self { starts, ..self }
+    }
+
+    /// Returns the time of the first line that the client may read. Zero stands for all lines.
+    pub(super) fn start_of(&self, state: &State, log: &KeptLog) -> Timestamp {
+        match (state.service(log.service), &log.stack) {
+            (None, Some(stack)) => self.starts.get(stack).copied().unwrap_or_default(),
+            _ => Timestamp::default(),
+        }
     }
 
     /// A log belongs to the current stack of its service, or else to the stack that its task had.

@@ -239,6 +239,7 @@ impl Subscription {
         };
         let listed: Vec<_> = lists
             .filter(|(node, log)| is_removed(*node, log) && scope.includes(state, log))
+            .map(|(node, log)| (node, self.query.since.max(scope.start_of(state, &log)), log))
             .collect();
 
         // The container may still exist. Only a search finds out by itself whether that has a
@@ -248,12 +249,12 @@ impl Subscription {
         } else {
             self.query.until
         };
-        for (node, KeptLog { task, service, service_name, slot, .. }) in listed {
+        for (node, since, KeptLog { task, service, service_name, slot, .. }) in listed {
             if self.tracked_tasks.contains(&task) {
                 continue;
             }
 
-            let options = LogOptions { until, ..self.options(self.query.since, self.query.tail) };
+            let options = LogOptions { until, ..self.options(since, self.query.tail) };
             let identity = TaskIdentity {
                 node,
                 task,

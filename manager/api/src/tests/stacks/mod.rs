@@ -15,6 +15,7 @@ mod prunes;
 mod quotas;
 mod registries;
 mod restriction;
+mod reused_names;
 mod routes;
 mod rules;
 mod schedules;

@@ -86,3 +86,22 @@ async fn a_hidden_service_looks_like_an_unknown_one() {
         "{texts:?}"
     );
 }
+
+#[tokio::test]
+async fn only_a_client_of_named_stacks_reads_a_removed_service_from_a_start() {
+    let start = swarm_types::Timestamp::from_nanos(7);
+    for (stack, expected) in [(Some("shop"), start), (None, swarm_types::Timestamp::default())] {
+        let mut world = World::new().await;
+        let mut query = with_kept(&world, LogSource::RemovedService("old".into()), stack);
+        query.kept = query.kept.map(|scope| scope.starting_at(|_| start));
+
+        let _response = world.logs.read(query);
+        let (_, id) = world.first_notification().await;
+        let mut two = world.connect(2, id).await;
+        two.send(&LogMessage::Kept(Vec::new())).await;
+        let mut one = world.connect(1, id).await;
+        one.send(&LogMessage::Kept(vec![kept(1, Some("shop"))])).await;
+
+        assert_eq!(one.next_read().await.unwrap()[0].options.since, expected);
+    }
+}
