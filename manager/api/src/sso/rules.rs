@@ -8,7 +8,7 @@ use crate::{
 };
 use http::StatusCode;
 use swarm_access::{
-    View, plan_origin,
+    View, check_leftovers, plan_origin,
     sso::{check_conditions, check_rule_is_active, plan_logouts},
 };
 use swarm_admission::{
@@ -20,7 +20,7 @@ use swarm_admission::{
 use swarm_state::{Guard, SsoProvider, State, Table};
 use swarm_types::{
     SsoRuleId,
-    access::{CLUSTER_ADMIN_WARNING, Right, SsoRule, SsoRuleCreated, SsoRuleSpec},
+    access::{CLUSTER_ADMIN_WARNING, Right, Rights, SsoRule, SsoRuleCreated, SsoRuleSpec},
 };
 
 /// The admins of the cluster have this many rules at a provider, and those of stacks as many.
@@ -35,6 +35,11 @@ pub(crate) async fn create(context: &Context, request: &ApiRequest) -> ApiResult
     let plan_write = |view: &View| {
         check_delegation(&view.principal, &spec.rights)?;
         let mut provider = resolve_provider(&view.state, &request.target)?;
+
+        // A repeated rule admits no further user.
+        if provider.rules.iter().all(|rule| rule.spec != spec) {
+            check_leftovers(view, &Rights::default(), &spec.rights)?;
+        }
 
         // A rule is no key that its author keeps, so that of a cluster's admin outlasts a login.
         let expires_at = if view.principal.is_cluster_admin() {

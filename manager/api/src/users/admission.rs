@@ -4,8 +4,8 @@
 use super::credentials;
 use std::{sync::Arc, time::Duration};
 use swarm_access::{
-    Denial, DeploymentAuthors, Principal, View, check_promotion, credential_rights,
-    depends_on_login, plan_origin,
+    Denial, DeploymentAuthors, Principal, View, check_leftovers, check_promotion,
+    credential_rights, depends_on_login, plan_origin,
 };
 use swarm_admission::{
     commit::{WritePlan, require_cluster},
@@ -61,6 +61,7 @@ pub(crate) fn plan_rights(
     let View { state, principal } = view;
     check_is_manual(user)?;
     check_delegation(principal, rights)?;
+    check_leftovers(view, &user.api.rights, rights)?;
     let name = &user.api.name;
 
     // The existing credentials gain the rights too, and must not keep them longer than the client.

@@ -90,7 +90,7 @@ pub use registries::{
     check_login_scope, credentials_for_lookup, credentials_for_service, credentials_for_template,
     login_for_service,
 };
-pub use reused_names::kept_logs_start;
+pub use reused_names::{check_leftovers, kept_logs_start};
 pub use scaling::scaled_spec;
 pub use stack_budget::{BudgetExcess, check_budget, find_budget_excesses, footprint};
 pub use stack_defaults::{
