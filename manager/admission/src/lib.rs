@@ -43,6 +43,7 @@ pub mod routes;
 pub mod services;
 pub mod session_admission;
 pub mod stacks;
+mod traefik;
 
 use swarm_store::now;
 use swarm_types::error_chain::chain;

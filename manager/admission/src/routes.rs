@@ -4,7 +4,7 @@
 //! `Committer::ports_lock` serializes these writes. If an election still lets two services claim
 //! one route, the older one keeps it.
 
-use crate::{ApiError, status::ApiResult};
+use crate::{ApiError, status::ApiResult, traefik};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_access::View;
 use swarm_routing::{
@@ -204,7 +204,8 @@ fn has_overlay(state: &State, spec: &ServiceSpec) -> bool {
         || networks.any(|network| !network.spec.is_node_local())
 }
 
-/// Rejects settings that give the proxy a port which a service publishes.
+/// Rejects settings that give the proxy a port which a service publishes, or that turn it on
+/// without the guards of a Traefik.
 pub fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>> {
     let is_unchanged =
         state.cluster().is_some_and(|cluster| cluster.api.spec.proxy.as_deref() == Some(proxy));
@@ -229,6 +230,7 @@ pub fn check_settings(state: &State, proxy: &ProxySpec) -> ApiResult<Vec<Guard>>
         }
     }
 
+    traefik::check_start(state, proxy)?;
     Ok(vec![Guard::Unchanged(Table::Services, state.changed(Table::Services))])
 }
 

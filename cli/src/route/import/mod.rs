@@ -157,6 +157,9 @@ fn build_request(
     zones: &[String],
 ) -> CliResult<RouteImport> {
     let mut proxy = stored.clone();
+    // Dynamic files alone do not tell what the entry points guard, or what the providers hide.
+    proxy.traefik_imported |= !config.static_options.0.is_empty();
+
     definitions::import_middlewares(config, &mut proxy)?;
     definitions::import_transports(config, &mut proxy);
     definitions::import_tls_options(config, &mut proxy)?;

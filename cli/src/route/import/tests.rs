@@ -449,3 +449,21 @@ fn a_provider_takes_a_key_from_its_path_and_names_a_setting_that_it_lacks() {
     assert_eq!(request.zones["a.test"].variable("TRANSIP_PRIVATE_KEY"), Some("first\nsecond"));
     assert!(refused.zones.is_empty() && lines.contains("with INWX_SHARED_SECRET"), "{lines}");
 }
+
+#[test]
+fn only_the_static_configuration_lets_the_proxy_run_beside_traefik() {
+    let is_imported = |text| import(&[("t.yml", text)]).unwrap().0.proxy.unwrap().traefik_imported;
+
+    assert!(is_imported("entryPoints: {web: {address: ':80'}}"));
+    assert!(!is_imported("http: {middlewares: {zip: {compress: {}}}}"));
+}
+
+#[test]
+fn a_swarm_without_traefik_imports_only_the_flag_of_the_provider() {
+    let flags = ["--providers.swarm".to_owned()];
+    let mut config = TraefikConfig::load(&flags, None).map_err(|error| error.to_string()).unwrap();
+
+    let request = build_request(&mut config, &ProxySpec::default(), &[], &[]).unwrap();
+
+    assert!(request.proxy.unwrap().traefik_imported && config.exposures.is_empty());
+}

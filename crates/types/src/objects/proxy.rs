@@ -57,6 +57,10 @@ pub struct ProxySpec {
     /// The same for Traefik's `serversTransports`, as `NAME@file.OPTION`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transports: Option<Labels>,
+    /// Whether `swarm route import` has compared the proxy with Traefik's static configuration. No
+    /// update clears it.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub traefik_imported: bool,
 }
 
 /// One option of a middleware or a transport in the settings.
@@ -79,6 +83,7 @@ impl ProxySpec {
             self.entry_points = self.entry_points.take().or_else(|| stored.entry_points.clone());
             self.middlewares = self.middlewares.take().or_else(|| stored.middlewares.clone());
             self.transports = self.transports.take().or_else(|| stored.transports.clone());
+            self.traefik_imported |= stored.traefik_imported;
         } else {
             let entry_points = self.entry_points.get_or_insert_default();
             entry_points.default.get_or_insert(DefaultEntryPoints::Both);
@@ -167,6 +172,7 @@ impl Default for ProxySpec {
             entry_points: None,
             middlewares: None,
             transports: None,
+            traefik_imported: false,
         }
     }
 }

@@ -56,6 +56,12 @@ fn plan_import(
         warnings: swarm_routing::check_proxy_definitions(&proxy),
     };
 
+    // The client stores no plan without a change.
+    let was_imported = stored.proxy.as_ref().is_some_and(|proxy| proxy.traefik_imported);
+    if proxy.traefik_imported && !was_imported {
+        output.changes.push("the proxy may serve the routers in Traefik's labels".to_owned());
+    }
+
     let known = list_problems(view, &stored.proxy.clone().unwrap_or_default());
     // While the proxy is off, nothing else shows the problems.
     output.warnings.extend(

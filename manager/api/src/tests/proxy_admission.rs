@@ -235,3 +235,51 @@ async fn traefik_on_the_ports_of_the_proxy_is_pointed_to_the_import() {
         assert!(body.to_string().contains("swarm route import"), "{body}");
     }
 }
+
+#[tokio::test]
+async fn the_proxy_starts_beside_traefik_only_after_an_import() {
+    for (field, value) in [
+        ("Image", json!("traefik:v3")),
+        ("Args", json!(["--providers.swarm.exposedByDefault=false"])),
+        ("Env", json!(["TRAEFIK_PROVIDERS_SWARM=true"])),
+    ] {
+        let world = World::new();
+        let traefik = with(spec("edge"), &format!("/TaskTemplate/ContainerSpec/{field}"), value);
+        assert_eq!(world.post("/services/create", &traefik).await.0, StatusCode::CREATED);
+        let on = json!({"Proxy": {"Enabled": true}});
+
+        let (_, refusal) = update_swarm(&world, on.clone()).await;
+        assert!(message(&refusal).contains("Traefik in the service edge"), "{refusal}");
+        assert!(world.store.state().proxy().is_none());
+
+        let (_, plan) = import(&world, "", &json!({"Proxy": {"TraefikImported": true}})).await;
+        assert!(plan.to_string().contains("the proxy may serve"), "{plan}");
+        assert_eq!(update_swarm(&world, on).await.0, StatusCode::OK);
+        assert!(world.store.state().proxy().unwrap().traefik_imported);
+    }
+}
+
+#[tokio::test]
+async fn the_labels_of_an_unseen_traefik_hold_back_only_the_first_start() {
+    for (has_been_on, expected) in [(false, StatusCode::BAD_REQUEST), (true, StatusCode::OK)] {
+        let world = world_with_ingress().await;
+        let labels = json!({"traefik.http.routers.admin.rule": "Host(`admin.test`)"});
+        let hidden = with(spec("admin"), "/Labels", labels);
+        assert_eq!(world.post("/services/create", &hidden).await.0, StatusCode::CREATED);
+        if has_been_on {
+            let mut cluster = (**world.store.state().cluster().unwrap()).clone();
+            cluster.route_ca = Some(swarm_state::KeyedChain {
+                chain: String::new(),
+                key: swarm_state::PrivateKey("key".into()),
+                issued_at: crate::now(),
+                expires_at: crate::now(),
+            });
+            world.put(Object::Cluster(cluster.into())).await;
+        }
+
+        let (status, body) = update_swarm(&world, json!({"Proxy": {"Enabled": true}})).await;
+
+        assert_eq!(status, expected, "{body}");
+        assert_eq!(world.store.state().proxy().is_some(), has_been_on);
+    }
+}

@@ -13,6 +13,7 @@ pub(super) async fn shop_with_proxy() -> (World, Client) {
 async fn turn_proxy_on(world: &World) {
     let (_, swarm) = world.get("/swarm").await;
     let spec = with(swarm["Spec"].clone(), "/Proxy/Enabled", json!(true));
+    let spec = with(spec, "/Proxy/TraefikImported", json!(true));
     allowed(
         world.post(&format!("/swarm/update?version={}", swarm["Version"]["Index"]), &spec).await,
     );
