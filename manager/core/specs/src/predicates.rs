@@ -97,6 +97,15 @@ pub fn awaits_verdict(task: &Task) -> bool {
     awaits_first_run(task) || is_live(task) && task.is_failing_check()
 }
 
+/// Whether the timeout of a deployment may end the start of the task. A failing health check has a
+/// deadline of its own, and a rollback would interrupt the first start on new data.
+pub fn has_interruptible_start(task: &Task) -> bool {
+    let container = task.status.container_status.as_ref();
+    let fills_new_data = container.is_some_and(|container| container.first_start_seconds > 0);
+
+    awaits_first_run(task) && !task.is_failing_check() && !fills_new_data
+}
+
 /// Whether the task ended only because the scheduler does not know the architecture of an unpinned
 /// tag. Its successor inherits a failure, so a slot that fits no node fails with its second task.
 pub fn is_misassigned(task: &Task) -> bool {

@@ -8,7 +8,7 @@ use super::{
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_health::{Failure, Observation, is_under_way};
 use swarm_planner::{failure_policy::is_update_revocable, orchestrator::plan_job_cancellation};
-use swarm_specs::predicates::last_end;
+use swarm_specs::predicates::{has_interruptible_start, is_created_by_update, last_end};
 use swarm_state::{Change, DeploymentStep, Object, Rollout, Service, StackDeployment, State};
 use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase, readiness::read_ready_timeout};
 
@@ -222,13 +222,13 @@ impl Judge<'_> {
             .map(|task| task.id);
     }
 
-    /// Returns the changes that end the updates whose new tasks do not listen at the timeout. The
+    /// Returns the changes that end the updates whose new tasks are not ready at the timeout. The
     /// planner then rolls them back or pauses them, which fails their steps.
-    pub(super) fn expire_port_waits(&self) -> Vec<Change> {
+    pub(super) fn expire_updates(&self) -> Vec<Change> {
         let mut changes = Vec::new();
         for observed in self.view.observations.values() {
             let Some(rollout) = &observed.service.rollout else { continue };
-            if rollout.has_timed_out || !observed.unready.iter().any(|task| task.awaits_port()) {
+            if rollout.has_timed_out || !self.should_expire(observed) {
                 continue;
             }
 
@@ -237,6 +237,24 @@ impl Judge<'_> {
             changes.push(Change::update(Object::Service(Arc::new(service))));
         }
         changes
+    }
+
+    /// A task that has yet to run ends its update only if that brings the former spec back. A pause
+    /// would not, and the rollback of the stack needs no help.
+    fn should_expire(&self, observed: &Observation<'_>) -> bool {
+        if observed.unready.iter().any(|task| task.awaits_port()) {
+            return true;
+        }
+
+        let service = observed.service;
+        if self.deployment.fallback.is_some() || !is_update_revocable(self.state, service) {
+            return false;
+        }
+
+        observed
+            .unready
+            .iter()
+            .any(|task| is_created_by_update(task, service) && has_interruptible_start(task))
     }
 
     /// The timeout rests while a canary waits or a migration runs, and during the delays that an

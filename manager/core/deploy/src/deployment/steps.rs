@@ -161,7 +161,7 @@ fn run_round<W: StackWriter>(
         begin_steps(writer, &mut stack.deployment, is_due, time.now)?;
     } else if judge.has_timed_out() {
         // The planner gets a further timeout to act, and needs a moment.
-        let expiries = judge.expire_port_waits();
+        let expiries = judge.expire_updates();
         if !expiries.is_empty() {
             stack.deployment.progressed_at = time.now;
             return writer.add(Vec::new(), expiries);

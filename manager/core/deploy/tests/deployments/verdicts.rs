@@ -68,6 +68,27 @@ fn a_failed_update_returns_only_to_a_spec_that_has_not_failed() {
 }
 
 #[test]
+fn a_deployment_whose_task_does_not_run_at_its_timeout_rolls_back() {
+    let mut world = World::deployed("web=1");
+
+    let outcome = world.deploy("web=stuck");
+
+    assert!(outcome.starts_with("failed service web: update rolled back"), "{outcome}");
+    assert!(outcome.contains("did not run within the deployment's timeout"), "{outcome}");
+    assert_eq!(world.running("web"), ["1"]);
+}
+
+#[test]
+fn the_timeout_of_a_deployment_pauses_no_update_whose_task_has_yet_to_run() {
+    let mut world = World::deployed("web=1");
+
+    let outcome = world.deploy("web=stuck pauses");
+
+    assert!(outcome.starts_with("failed no progress within 600 s"), "{outcome}");
+    assert!(world.state.service_named("web").expect("the service exists").is_updating());
+}
+
+#[test]
 fn retries_of_a_paused_update_take_no_further_replica() {
     let mut world = World::deployed("web=1 x3");
     for _ in 0..3 {

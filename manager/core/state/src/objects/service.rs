@@ -226,7 +226,7 @@ pub struct Rollout {
     /// The start of the final monitor period. Unset while slots remain.
     #[serde(default)]
     pub last_slot_done: Timestamp,
-    /// The deployment of this update has reached its timeout, so no task gets more time to listen.
+    /// The deployment of this update has reached its timeout, so no task gets more time to start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_timed_out: bool,
     /// The templates that this update had before an edit of the labels. Read them with

@@ -21,7 +21,7 @@ use crate::{
 use swarm_specs::predicates::is_rolling_back;
 use swarm_specs::{
     admission::SpecAdmission,
-    predicates::{is_created_by_update, is_desired, last_end},
+    predicates::{has_interruptible_start, is_created_by_update, is_desired, last_end},
 };
 use swarm_state::{Rollout, Service, State, StoredSpec, Task, UNHEALTHY_GRACE};
 use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
@@ -73,7 +73,8 @@ pub(crate) fn monitor_slot(pass: &mut ServicePass<'_, '_>, key: SlotKey) {
         let early_end = last_end(task)
             .filter(|ended| is_desired(task) && is_early(ended, settings, leader_since));
         let is_overdue = if is_own {
-            settings.is_overdue(task, pass.planning) || rollout.has_timed_out && task.awaits_port()
+            let is_starting = task.awaits_port() || has_interruptible_start(task);
+            settings.is_overdue(task, pass.planning) || rollout.has_timed_out && is_starting
         } else {
             is_unhealthy(pass, task, settings)
         };
@@ -132,19 +133,22 @@ pub(super) fn overdue_reason(
         return FailureReason::of_task(task, format!("because task {} {listening}", task.id));
     }
 
+    let has_timed_out = pass.service().rollout.as_ref().is_some_and(|own| own.has_timed_out);
+    let limit = if has_timed_out {
+        "the deployment's timeout".to_owned()
+    } else {
+        format!("{} s", settings.progress_timeout.as_secs())
+    };
+
     let tasks = pass.tasks(SlotKey::of(task));
     if let Some(reason) = tasks.iter().find_map(|old| old.held_stop()) {
-        let seconds = settings.progress_timeout.as_secs();
-        return FailureReason::without_task(format!(
-            "after a wait of {seconds} s, because {reason}"
-        ));
+        return FailureReason::without_task(format!("after a wait of {limit}, because {reason}"));
     }
 
     let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
     let text = format!(
-        "because task {} did not run within {} s; it is {}: {detail}",
+        "because task {} did not run within {limit}; it is {}: {detail}",
         task.id,
-        settings.progress_timeout.as_secs(),
         task.status.current_state()
     );
     FailureReason::of_task(task, text)
