@@ -124,6 +124,8 @@ impl Judge<'_> {
         } else if let Some(trouble) = observed.find_taken_port(self.state) {
             step.message = trouble.reason.text;
             ServicePhase::Failed
+        } else if observed.find_closed_foreign_backend(self.state).is_some() {
+            ServicePhase::Updating
         } else if step.owns_update {
             ServicePhase::Done
         } else {

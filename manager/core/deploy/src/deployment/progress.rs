@@ -190,6 +190,7 @@ fn describe_canary(state: &State, service: &Service, progress: ServiceProgress) 
 fn describe_update(observed: &Observation<'_>, trouble: Option<Trouble>) -> String {
     match trouble {
         Some(trouble) if trouble.cause == ProgressCause::NoPrimary => trouble.reason.text,
+        Some(trouble) if trouble.cause == ProgressCause::NotListening => trouble.reason.text,
         _ if observed.is_ready() && !observed.probation.is_zero() => {
             let seconds = observed.probation.as_secs();
             format!("a task has failed; verifying for {seconds} s that the tasks are stable")

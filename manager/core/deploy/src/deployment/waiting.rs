@@ -123,7 +123,8 @@ impl<'a> DeploymentView<'a> {
         now: Timestamp,
     ) -> Option<Trouble> {
         if !self.unmatched.contains(observed.service.current.spec.name.as_str()) {
-            return observed.find_trouble(state, now);
+            let own = observed.find_trouble(state, now);
+            return own.or_else(|| observed.find_closed_foreign_backend(state));
         }
 
         let reason = Reason {

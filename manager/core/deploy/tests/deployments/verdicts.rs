@@ -2,6 +2,7 @@ use crate::world::World;
 use swarm_types::{
     Availability, NodeState, TaskCause, TaskState, TaskStatus,
     deploy::{ProgressCause, RollbackScope::*, ServicePhase},
+    readiness::PortRule,
 };
 
 #[test]
@@ -86,6 +87,25 @@ fn the_timeout_of_a_deployment_pauses_no_update_whose_task_has_yet_to_run() {
 
     assert!(outcome.starts_with("failed no progress within 600 s"), "{outcome}");
     assert!(world.state.service_named("web").expect("the service exists").is_updating());
+}
+
+#[test]
+fn a_deployment_fails_if_a_route_leads_to_a_closed_port_of_another_stack() {
+    let closed = "a route leads to a closed port of a service outside the stack";
+    for (open, expected) in [(80, closed), (81, "succeeded")] {
+        let mut world = World::with_proxy();
+        world.update("api=1 outside routed port-label");
+        world.run_until(|world| world.running("api") == ["1"]);
+        let rule = PortRule { routed: [81].into(), ..PortRule::default() };
+        world.report_with("api", |status| {
+            let listening = rule.judge(&[([0; 4], open).into()].into());
+            TaskStatus { listening: Some(Box::new(listening)), ..status }
+        });
+
+        let outcome = world.deploy("front=1 routed traefik via:web");
+
+        assert!(outcome.ends_with(expected), "{outcome}");
+    }
 }
 
 #[test]

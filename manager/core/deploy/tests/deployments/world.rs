@@ -15,7 +15,9 @@ use swarm_planner::{
     revisions::record_revision,
     task_reports::record_statuses,
 };
-use swarm_state::{Batch, Change, Cluster, Guard, Object, RevisionService, Service, State, Task};
+use swarm_state::{
+    Batch, Change, Cluster, Guard, Network, Object, RevisionService, Service, State, Task,
+};
 use swarm_types::{deploy::*, *};
 
 const TICKS_MAX: usize = 2000;
@@ -81,6 +83,9 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                     spec["Labels"]["traefik.http.services.web.loadbalancer.server.port"] =
                         json!("81")
                 }
+                "routed" => spec["Labels"][ROUTE_LABEL] = json!(format!("{name}.test:80")),
+                "via" => spec["Labels"]["traefik.http.routers.a.service"] = json!(service),
+                "outside" => spec["Labels"][STACK_LABEL] = json!("other"),
                 "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
                 "minutely" => spec["Labels"]["swarm.schedule"] = json!("* * * * *"),
                 "once" => spec["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "none"}),
@@ -234,6 +239,39 @@ impl World {
             spec,
         };
         world.apply(Actor::Operator, vec![Change::create(Object::Secret(Arc::new(secret)))]);
+        world
+    }
+
+    /// Returns a cluster with the proxy, and with the ingress network that the word `routed` needs.
+    pub(crate) fn with_proxy() -> Self {
+        let mut world = Self::new();
+        let mut cluster = Cluster::clone(world.state.cluster().expect("the cluster exists"));
+        cluster.api.spec.proxy.get_or_insert_default().enabled = true;
+
+        let subnet = Subnet {
+            subnet: "10.0.0.0/24".parse().expect("a subnet"),
+            gateway: "10.0.0.1".parse().expect("an address"),
+            range: None,
+            reserved: Default::default(),
+        };
+        let ingress = Network {
+            id: NetworkId::from_random([7; 16]),
+            version: Version::default(),
+            created_at: world.time.now,
+            spec: NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() },
+            subnets: vec![subnet],
+            vni: 4096,
+            cursors: vec![],
+            quarantined: Default::default(),
+            slot_addresses: Default::default(),
+            removed_at: None,
+        };
+
+        let changes = vec![
+            Change::update(Object::Cluster(Arc::new(cluster))),
+            Change::create(Object::Network(Arc::new(ingress))),
+        ];
+        world.apply(Actor::Operator, changes);
         world
     }
 

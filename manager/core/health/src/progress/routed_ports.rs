@@ -11,7 +11,7 @@ use swarm_access::View;
 use swarm_routing::Route;
 use swarm_specs::{defaults::UPDATE_MONITOR, port_rule, predicates::is_desired};
 use swarm_state::{Service, State, Task};
-use swarm_types::{ServiceId, Timestamp, deploy::ProgressCause};
+use swarm_types::{ServiceId, Timestamp, access::stack_of, deploy::ProgressCause};
 
 impl Observation<'_> {
     /// Returns the time until which an agent may still report a missing port. The wait has an end,
@@ -37,29 +37,56 @@ impl Observation<'_> {
     /// Finds another service whose tasks lack a port to which this one routes. One that the client
     /// may not see does not count.
     pub(super) fn find_closed_backend(&self, view: &View, now: Timestamp) -> Option<Trouble> {
-        let state = &view.state;
-        for (id, ports) in list_routed_ports(state, self.service) {
-            let Some(backend) = state.service(id) else { continue };
-            if id == self.service.id || !view.shows_service(backend) {
-                continue;
-            }
+        let (backend, task) = list_closed_backends(&view.state, self.service)
+            .into_iter()
+            .find(|(backend, _)| view.shows_service(backend))?;
 
-            // During an update of the backend its old tasks serve the route.
-            if state.tasks_of_service(id).any(|task| task.is_available()) {
-                continue;
-            }
+        let Reason { text, advice } = Reason::of(&view.state, task, now);
+        let text = format!("a route leads to {}, and {text}", backend.current.spec.name);
+        let reason = Reason { text, advice };
+        Some(Trouble { cause: ProgressCause::NotListening, reason, task: None })
+    }
 
-            let mut tasks = state.tasks_of_service(id);
-            if let Some(task) = tasks.find(|task| awaits_routed_port(task, &ports)) {
-                let Reason { text, advice } = Reason::of(state, task, now);
-                let text = format!("a route leads to {}, and {text}", backend.current.spec.name);
-                let reason = Reason { text, advice };
-                return Some(Trouble { cause: ProgressCause::NotListening, reason, task: None });
-            }
+    /// Finds a route of a ready service to a closed port outside its stack, which no other step of a
+    /// deployment judges. The text names no service, because the deployment stores it for all its
+    /// readers.
+    #[must_use]
+    pub fn find_closed_foreign_backend(&self, state: &State) -> Option<Trouble> {
+        if !self.is_ready() {
+            return None;
         }
 
-        None
+        let stack = stack_of(&self.service.current.spec.labels);
+        let closed = list_closed_backends(state, self.service);
+        if closed.iter().all(|(backend, _)| stack_of(&backend.current.spec.labels) == stack) {
+            return None;
+        }
+
+        let reason = Reason::new(
+            "a route leads to a closed port of a service outside the stack",
+            "Correct the route, or the port of that service.",
+        );
+        Some(Trouble { cause: ProgressCause::NotListening, reason, task: None })
     }
+}
+
+/// Returns the other services that lack a port to which `service` routes, each with such a task.
+fn list_closed_backends<'s>(state: &'s State, service: &Service) -> Vec<(&'s Service, &'s Task)> {
+    let mut closed = Vec::new();
+    for (id, ports) in list_routed_ports(state, service) {
+        let Some(backend) = state.service(id) else { continue };
+
+        // During an update of the backend its old tasks serve the route.
+        if id == service.id || state.tasks_of_service(id).any(|task| task.is_available()) {
+            continue;
+        }
+
+        let mut tasks = state.tasks_of_service(id);
+        if let Some(task) = tasks.find(|task| awaits_routed_port(task, &ports)) {
+            closed.push((&**backend, &**task));
+        }
+    }
+    closed
 }
 
 fn awaits_routed_port(task: &Task, routed: &BTreeSet<u16>) -> bool {
