@@ -21,7 +21,7 @@ use crate::output::run;
 const TESTBEDS_MAX: u8 = 250;
 /// The capacity of a testbed's /24, rounded down.
 const HOSTS_MAX: u8 = 200;
-/// The prefix of all testbed names.
+/// The prefix of all testbed names. `scripts/sweep.sh` has it too.
 const PREFIX: &str = "swb";
 
 /// Hosts on a private switch. Each host has its own dockerd with the [test images](crate::WEB_1).
@@ -164,7 +164,6 @@ impl Testbed {
             .context("too many testbeds: `testbed clean` removes what crashed runs left")?;
         let name = format!("{PREFIX}{number}");
         fs::create_dir(&dir)?;
-        fs::write(dir.join("name"), &name)?;
         let guard = if persistent {
             fs::write(dir.join(PERSISTENT_MARKER), label())?;
             None
@@ -229,16 +228,16 @@ pub struct PersistentTestbed {
 
 impl PersistentTestbed {
     /// Returns the persistent testbeds with the label of this process, ordered by number.
-    pub fn all() -> Result<Vec<Self>> {
+    #[must_use]
+    pub fn all() -> Vec<Self> {
         let mut found = Vec::new();
-        for dir in testbed_dirs()? {
+        for (number, dir) in testbed_dirs(&guard::base()) {
             if fs::read_to_string(dir.join(PERSISTENT_MARKER)).is_ok_and(|stored| stored == label())
             {
-                let name = fs::read_to_string(dir.join("name"))?;
-                found.push(Self { dir, name });
+                found.push(Self { dir, name: format!("{PREFIX}{number}") });
             }
         }
-        Ok(found)
+        found
     }
 
     #[must_use]
@@ -271,6 +270,9 @@ impl PersistentTestbed {
             std::env::var_os(TESTBED_VARIABLE).is_none(),
             "this shell is in a test host: leave it first"
         );
+
+        // `testbed clean` would otherwise sweep it too, and free its number during this sweep.
+        let _lock = guard::lock_base(&guard::base())?;
         guard::sweep(&self.dir)
     }
 }
@@ -285,14 +287,8 @@ fn label() -> String {
 pub fn sweep_leftovers() -> Result<Vec<String>> {
     let base = guard::base();
     let _lock = guard::lock_base(&base)?;
-    let mut swept = Vec::new();
-    for dir in testbed_dirs()? {
-        guard::wait_for_sweep(&dir)?;
-        if dir.exists() && !dir.join(PERSISTENT_MARKER).exists() && !guard::is_guarded(&dir) {
-            guard::sweep(&dir)?;
-            swept.push(dir.display().to_string());
-        }
-    }
+    let mut swept = sweep_abandoned_dirs(&base)?;
+
     // Namespaces can outlive their directory, for example when the temporary directory is cleaned.
     let list = fs::read_dir("/run/netns").map(|entries| {
         entries
@@ -313,17 +309,27 @@ pub fn sweep_leftovers() -> Result<Vec<String>> {
     Ok(swept)
 }
 
-/// Returns the directories of all testbeds, ordered by number.
-fn testbed_dirs() -> Result<Vec<PathBuf>> {
-    let base = guard::base();
-    let Ok(entries) = fs::read_dir(&base) else {
-        return Ok(Vec::new());
+fn sweep_abandoned_dirs(base: &Path) -> Result<Vec<String>> {
+    let mut swept = Vec::new();
+    for (_, dir) in testbed_dirs(base) {
+        guard::wait_for_sweep(&dir)?;
+        if dir.exists() && !dir.join(PERSISTENT_MARKER).exists() && !guard::is_guarded(&dir) {
+            guard::sweep(&dir)?;
+            swept.push(dir.display().to_string());
+        }
+    }
+    Ok(swept)
+}
+
+/// Returns the numbers and the directories of all testbeds, ordered by number.
+fn testbed_dirs(base: &Path) -> Vec<(u8, PathBuf)> {
+    let Ok(entries) = fs::read_dir(base) else {
+        return Vec::new();
     };
     let mut numbers: Vec<u8> =
         entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     numbers.sort_unstable();
-    let dir = |number: u8| base.join(number.to_string());
-    Ok(numbers.into_iter().map(dir).collect())
+    numbers.into_iter().map(|number| (number, base.join(number.to_string()))).collect()
 }
 
 /// Extracts the testbed number from a namespace name such as `swb3-h1`.
@@ -340,6 +346,59 @@ fn join<T>(thread: thread::ScopedJoinHandle<'_, T>) -> Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// No real testbed has this number, so its sweep finds no namespace and no cgroup.
+    const UNUSED_NUMBER: u8 = TESTBEDS_MAX + 1;
+
+    fn create_testbed_dir(base: &Path, files: &[&str]) -> PathBuf {
+        let dir = base.join(UNUSED_NUMBER.to_string());
+        fs::create_dir_all(&dir).unwrap();
+
+        for file in files {
+            let path = dir.join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        dir
+    }
+
+    #[test]
+    fn a_half_created_or_half_deleted_testbed_is_swept() {
+        for files in [&[][..], &["h1/docker/layer"], &["lock", "ending"], &["lock", "h1/init.pid"]]
+        {
+            let temporary = tempfile::tempdir().unwrap();
+            let base = temporary.path().join("swarm-bed");
+            let dir = create_testbed_dir(&base, files);
+
+            let swept = sweep_abandoned_dirs(&base).unwrap();
+
+            assert_eq!(swept, [dir.display().to_string()], "{files:?}");
+            assert!(!dir.exists(), "{files:?}");
+        }
+    }
+
+    #[test]
+    fn a_persistent_testbed_stays_until_its_own_sweep() {
+        let temporary = tempfile::tempdir().unwrap();
+        let base = temporary.path().join("swarm-bed");
+        let dir = create_testbed_dir(&base, &[PERSISTENT_MARKER]);
+
+        sweep_abandoned_dirs(&base).unwrap();
+        assert!(dir.exists());
+
+        guard::sweep(&dir).unwrap();
+        assert!(!dir.exists());
+    }
+
+    #[test]
+    fn a_sweep_refuses_a_directory_that_is_no_testbed() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = create_testbed_dir(temporary.path(), &["file"]);
+
+        assert!(guard::sweep(&dir).is_err());
+
+        assert!(dir.join("file").exists());
+    }
 
     #[test]
     fn only_our_namespaces_have_a_number() {

@@ -40,7 +40,10 @@ fn main() -> ExitCode {
         ["shell"] => run("h1", "bash", SHELL_ARGS),
         ["shell", host] => run(host, "bash", SHELL_ARGS),
         ["run", host, program, args @ ..] => run(host, program, args),
-        ["list"] => list(),
+        ["list"] => {
+            list();
+            Ok(())
+        }
         ["down"] => down(),
         ["clean"] => clean(),
         _ => {
@@ -115,7 +118,7 @@ fn up(hosts: &str, options: &[&str]) -> Result<()> {
 fn run(host: &str, program: &str, args: &[&str]) -> Result<()> {
     let number = host.trim_start_matches('h');
     let number = number.parse().with_context(|| format!("{host:?} is not a host name"))?;
-    let testbeds = PersistentTestbed::all()?;
+    let testbeds = PersistentTestbed::all();
     let testbed = testbeds.last().context("there is no testbed: `testbed up` creates one")?;
     let mut command = testbed.command(number, program)?;
     let socket = testbed.dir().join(format!("h{number}/run/swarm.sock"));
@@ -130,16 +133,15 @@ fn run(host: &str, program: &str, args: &[&str]) -> Result<()> {
     Err(command.exec()).context("could not enter the host")
 }
 
-fn list() -> Result<()> {
-    for testbed in PersistentTestbed::all()? {
+fn list() {
+    for testbed in PersistentTestbed::all() {
         println!("{}  {}", testbed.name(), testbed.dir().display());
     }
-    Ok(())
 }
 
 fn down() -> Result<()> {
     let mut failed = 0;
-    for testbed in PersistentTestbed::all()? {
+    for testbed in PersistentTestbed::all() {
         let name = testbed.name().to_owned();
         match testbed.remove() {
             Ok(()) => println!("{name} removed"),

@@ -1,11 +1,22 @@
 # Removes everything that a testbed left on the machine. Argument: the testbed's directory.
 #
-# The script is idempotent and handles partly created testbeds. It finds processes by their SWARM_BED variable. Containers lack
-# the variable, but die with their host's init process.
+# The script is idempotent. It needs no file of the testbed, because a kill may have interrupted its creation or an earlier sweep.
+# It finds processes by their SWARM_BED variable. Containers lack the variable, but die with their host's init process.
 set -u
 bed_dir=$1
-[ -f "$bed_dir/name" ] || exit 0
-name=$(cat "$bed_dir/name")
+case $bed_dir in
+*/swarm-bed/[1-9] | */swarm-bed/[1-9][0-9] | */swarm-bed/[1-9][0-9][0-9]) ;;
+*)
+	echo "$bed_dir is not the directory of a testbed" >&2
+	exit 1
+	;;
+esac
+[ -d "$bed_dir" ] || exit 0
+# testbed.rs derives the same name.
+name=swb${bed_dir##*/}
+
+# Without its marker a persistent testbed is a leftover, so `testbed clean` completes an interrupted `testbed down`.
+rm -f "$bed_dir/kept"
 
 bed_processes() {
 	grep -lzxF "SWARM_BED=$bed_dir" /proc/[0-9]*/environ 2>/dev/null |
@@ -56,4 +67,6 @@ while [ "$round" -lt 100 ]; do
 	[ "$round" -eq 1 ] || sleep 0.05
 done
 
+# The files of the guard go last, so that `testbed clean` waits for this sweep and starts no second one.
+find "$bed_dir" -xdev -mindepth 1 ! -path "$bed_dir/lock" ! -path "$bed_dir/ending" -delete
 rm -rf --one-file-system "$bed_dir"
