@@ -4,6 +4,7 @@
 mod cluster;
 mod drain;
 mod flags;
+mod leave;
 mod login;
 mod ls;
 mod programs;

@@ -7,6 +7,7 @@ use super::cluster::{
 };
 use super::drain::{check_drain, drain, prepare_drain, wait_for_replacements};
 use super::flags::{DrainFlags, RunFlags};
+use super::leave::{ENGINE_TIMEOUT, leave_swarm, require_no_running_task};
 use super::login::{connect_all, is_member, log_in, read_info};
 use super::quorum::{check_services, sort_primaries_last, take_next_host, wait_for_services};
 use crate::cli::{Api, Cli};
@@ -17,15 +18,11 @@ use crate::output::{print_line, warn};
 use crate::wait::{require, wait_for, within};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use swarm_hosts::maintenance::{
     DrainPolicy, Member, RoleOrder, check_removal, select_members, sort_members,
 };
 use swarm_hosts::{Host, for_each_host};
 use swarm_types::{NodeId, NodeState, REBOOT_LABEL, Role};
-
-/// After this time dockerd counts as stopped.
-const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct RmArgs {
@@ -143,6 +140,7 @@ async fn observe_host(member: &Member, host: CliResult<Host>) -> CliResult<Remov
             member.state != NodeState::Ready,
             format!("the node is ready, but {} is in no swarm", host.name()),
         )?;
+        require_no_running_task(host.engine(), member.id).await?;
         return Ok(Removal { host: None, notes: Vec::new() });
     }
 
@@ -220,14 +218,7 @@ async fn remove_host(id: NodeId, host: Option<&Host>, args: &RmArgs, cli: &Cli) 
 
     if let Some(host) = host {
         print_step(member, "leaving")?;
-        wait_for("the host to leave", timeout, async || {
-            if is_member(member, host).await? {
-                // The manager is outside the Raft membership, but it may still run or be locked.
-                host.agent().post("/swarm/leave").query("force", "1").finish().await?;
-            }
-            Ok(())
-        })
-        .await?;
+        leave_swarm(member, host, timeout).await?;
     }
 
     wait_for("the removal", ELECTION_TIMEOUT, async || {
