@@ -213,7 +213,7 @@ pub(super) async fn wait_until_moved(
 }
 
 async fn confirm_replacements(name: &str, slots: &Slots, cli: &Cli) -> CliResult {
-    let result = wait_for_slots(slots, PLACEMENT_TIMEOUT, cli).await;
+    let result = wait_for_slots(slots, &[], PLACEMENT_TIMEOUT, cli).await;
     result.map_err(|error| {
         CliError::new(format!(
             "node {name} is empty, but not all of its tasks work elsewhere:\n{error}"

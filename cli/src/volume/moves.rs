@@ -10,7 +10,7 @@ use crate::service::progress::{POLL_INTERVAL, ProgressMessage, Screen, Slots, wa
 use std::time::{Duration, Instant};
 use swarm_client::paths;
 use swarm_template::human;
-use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus, VolumeUse};
+use swarm_types::volumes::{MovePhase, StartedVolumeMove, VolumeMoveStatus};
 
 /// Covers an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -77,11 +77,8 @@ pub(crate) async fn start_move(
 
 /// Fails unless the move completes and its tasks run. SIGINT keeps its default action, and the move
 /// continues.
-pub(crate) async fn follow_move(
-    StartedVolumeMove { status, uses, .. }: StartedVolumeMove,
-    cli: &Cli,
-) -> CliResult {
-    let volumes = status.volumes.join(", ");
+pub(crate) async fn follow_move(started: StartedVolumeMove, cli: &Cli) -> CliResult {
+    let volumes = started.status.volumes.join(", ");
     let mut screen = Screen::for_stdout();
     let draw = |status: &VolumeMoveStatus| {
         print_raw(&screen.draw(&ProgressMessage::Line {
@@ -92,14 +89,14 @@ pub(crate) async fn follow_move(
     };
 
     let VolumeMoveStatus { phase, error, source, target, .. } =
-        wait_for_end(status, draw, cli).await?;
+        wait_for_end(started.status.clone(), draw, cli).await?;
     if phase == MovePhase::Failed {
         return Err(CliError::new(format!(
             "the move failed, and the data stays on {source}: {error}"
         )));
     }
 
-    if let Err(error) = wait_for_tasks(uses, Duration::ZERO, cli).await {
+    if let Err(error) = wait_for_tasks(&started, Duration::ZERO, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} has moved to {target}, but not all of its tasks run: {error}"
         )));
@@ -113,13 +110,17 @@ pub(crate) async fn follow_move(
 
 /// All earlier tasks have stopped before the last pass, and the move binds the slots. So a task
 /// that runs is on the target. The leader may keep a task pending for `hold`.
-pub(super) async fn wait_for_tasks(uses: Vec<VolumeUse>, hold: Duration, cli: &Cli) -> CliResult {
+pub(super) async fn wait_for_tasks(
+    started: &StartedVolumeMove,
+    hold: Duration,
+    cli: &Cli,
+) -> CliResult {
     let mut slots = Slots::new();
-    for used in uses.into_iter().filter(|used| used.slot > 0) {
-        slots.entry(used.service).or_default().insert(used.slot);
+    for used in started.uses.iter().filter(|used| used.slot > 0) {
+        slots.entry(used.service.clone()).or_default().insert(used.slot);
     }
 
-    wait_for_slots(&slots, hold + PLACEMENT_TIMEOUT, cli).await
+    wait_for_slots(&slots, &started.global_uses, hold + PLACEMENT_TIMEOUT, cli).await
 }
 
 pub(super) async fn wait_for_end(

@@ -198,12 +198,12 @@ async fn wait_for_files(status: &VolumeMoveStatus, cli: &Cli) -> CliResult {
 
 async fn confirm_tasks(restore: StartedVolumeMove, cli: &Cli) -> CliResult {
     let volumes = restore.status.volumes.join(", ");
-    let target = restore.status.target;
+    let target = &restore.status.target;
 
     // The status lists a node for each member, also if they share one.
     let has_members = target.contains(',');
     let hold = if has_members { MEMBER_HOLD_MAX } else { Duration::ZERO };
-    if let Err(error) = wait_for_tasks(restore.uses, hold, cli).await {
+    if let Err(error) = wait_for_tasks(&restore, hold, cli).await {
         return Err(CliError::new(format!(
             "the data of {volumes} is back on {target}, but not all of its tasks run: {error}"
         )));

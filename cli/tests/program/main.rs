@@ -16,4 +16,5 @@ mod stacks;
 mod streams;
 mod support;
 mod users;
+mod volume_restores;
 mod waiting;

@@ -482,6 +482,7 @@ declare_endpoints! {
     /// - `since` (string): The `Since` of the previous response. Earlier failures do not count.
     /// - `canary` (boolean): During a canary, judges its tasks in place of the replicas.
     /// - `slots` (string): Judges only these slots, such as `1,3`, whatever their spec.
+    /// - `node` (string): Judges only the task of a global service on the node with this id, whatever its spec.
     endpoint("GET", "/swarm/services/{id}/progress", "service.progress", Right::Read, Read(services::progress::inspect))
         => inspect_progress() -> 200 swarm_types::deploy::ServiceProgress;
     /// Start the rolling update of a service to its canary. Serves `swarm service promote`. All

@@ -1,4 +1,4 @@
-//! Waits until the slots that a drain or a move has stopped work again.
+//! Waits until the slots that a drain, a move or a restore has stopped work again.
 
 use super::failures::fetch_failure_report;
 use super::verdict::{Subject, VerdictReader};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use swarm_types::{
     Service, Task,
     deploy::{ProgressCause, ServicePhase, ServiceProgress},
+    volumes::GlobalVolumeUse,
 };
 
 /// The managers end each wait sooner. This limit is for a swarm that gives no verdict.
@@ -22,16 +23,21 @@ pub(crate) type Slots = BTreeMap<String, BTreeSet<u64>>;
 /// `placement_timeout`.
 pub(crate) async fn wait_for_slots(
     slots: &Slots,
+    global_uses: &[GlobalVolumeUse],
     placement_timeout: Duration,
     cli: &Cli,
 ) -> CliResult {
-    if slots.is_empty() {
+    let mut readers = Vec::new();
+    for (name, numbers) in slots {
+        readers.push((name.clone(), VerdictReader::new(Subject::Slots(numbers.clone()))));
+    }
+    for used in global_uses {
+        readers.push((used.service.clone(), VerdictReader::new(Subject::Node(used.node_id))));
+    }
+    if readers.is_empty() {
         return Ok(());
     }
 
-    let mut readers = BTreeMap::from_iter(slots.iter().map(|(name, numbers)| {
-        (name.as_str(), VerdictReader::new(Subject::Slots(numbers.clone())))
-    }));
     let placed_by = Instant::now() + placement_timeout;
 
     // The outer error repeats the poll, and the inner one is final.
@@ -42,9 +48,11 @@ pub(crate) async fn wait_for_slots(
 
         let mut starting = None;
         let mut failures = Vec::new();
-        for service in services.iter().filter(|service| !service.spec.mode.is_job()) {
-            let name = service.spec.name.as_str();
-            let Some(reader) = readers.get_mut(name) else { continue };
+        for (name, reader) in &mut readers {
+            let service = services.iter().find(|service| service.spec.name == *name);
+            let Some(service) = service.filter(|service| !service.spec.mode.is_job()) else {
+                continue;
+            };
 
             let progress = reader.read(service, cli).await?;
             let lacks_node = progress.cause == Some(ProgressCause::NoNode);

@@ -7,7 +7,7 @@ use crate::query::Filters;
 use std::collections::BTreeSet;
 use std::time::Instant;
 use swarm_client::paths;
-use swarm_types::{Node, NodeState, Service, Task, Timestamp, deploy::ServiceProgress};
+use swarm_types::{Node, NodeId, NodeState, Service, Task, Timestamp, deploy::ServiceProgress};
 
 /// The tasks of a service that a command waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub(super) enum Subject {
     /// The canary while one exists, and otherwise the replicas.
     Update,
     Slots(BTreeSet<u64>),
+    /// The task of a global service on this node.
+    Node(NodeId),
 }
 
 /// Follows the verdict on one service during one wait.
@@ -45,6 +47,7 @@ impl VerdictReader {
             Subject::Slots(numbers) => {
                 query.push(("slots", Vec::from_iter(numbers.iter().map(u64::to_string)).join(",")));
             }
+            Subject::Node(id) => query.push(("node", id.to_string())),
         }
 
         match read_progress(service.id.as_str(), &query, cli).await? {
@@ -57,12 +60,18 @@ impl VerdictReader {
     }
 
     async fn judge_plainly(&mut self, service: &Service, cli: &Cli) -> CliResult<ServiceProgress> {
+        let global_slot = BTreeSet::from([0]);
         let slots = match &self.subject {
             Subject::Slots(numbers) => Some(numbers),
+            Subject::Node(_) => Some(&global_slot),
             Subject::Replicas | Subject::Update => None,
         };
 
-        let (tasks, active) = read_tasks(service, slots.is_none(), cli).await?;
+        let (mut tasks, active) = read_tasks(service, slots.is_none(), cli).await?;
+        if let Subject::Node(id) = self.subject {
+            tasks.retain(|task| task.node_id == Some(id));
+        }
+
         Ok(self.plain.judge(service, &tasks, &active, slots, self.started_at.elapsed()))
     }
 }

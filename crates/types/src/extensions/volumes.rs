@@ -174,9 +174,21 @@ pub struct StartedVolumeMove {
     /// The slots that have the volumes on the source or on the target.
     #[serde(default)]
     pub uses: Vec<VolumeUse>,
+    /// The global services whose tasks a restore starts again. They have no slots in `uses`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub global_uses: Vec<GlobalVolumeUse>,
     /// Names the binds that stay behind, and the volumes that get the present files of the target.
     #[serde(default)]
     pub warnings: Vec<String>,
+}
+
+/// A global service whose task on one node mounts the data, itself or in a sidecar.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct GlobalVolumeUse {
+    pub service: String,
+    #[serde(rename = "NodeID")]
+    pub node_id: NodeId,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]

@@ -17,7 +17,9 @@ use swarm_admission::{
 };
 use swarm_data::{
     backups::{awaited_managers, target_owner},
-    volumes::{VolumeError, has_backup_name, move_status, volume_uses, warn_of_cut_off_node},
+    volumes::{
+        VolumeError, global_uses, has_backup_name, move_status, volume_uses, warn_of_cut_off_node,
+    },
 };
 use swarm_planner::{
     orchestrator::predict_file_losses,
@@ -205,6 +207,11 @@ fn describe_start(
         statuses.iter().any(|part| part.volumes.contains(&used.volume) && used.node == part.source)
     });
 
+    let mut global_uses = global_uses(state, moving);
+    global_uses.retain(|used| {
+        state.service_named(&used.service).is_some_and(|service| view.shows_service(service))
+    });
+
     let mut warnings = Vec::from_iter(
         without_backup
             .iter()
@@ -235,7 +242,7 @@ fn describe_start(
     warnings.extend(parts.iter().flat_map(|part| warn_of_former_writers(state, part)));
     warnings.extend(parts.iter().flat_map(|part| describe_replaced_files(state, part)));
     warnings.extend(predict_file_losses(state, &uses));
-    StartedVolumeMove { status, uses, warnings }
+    StartedVolumeMove { status, uses, global_uses, warnings }
 }
 
 /// The slots have written on the node of the backup, and on the one where they have started empty.

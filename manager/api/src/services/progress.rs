@@ -11,7 +11,7 @@ use swarm_admission::{
     status::{ApiResult, json},
 };
 use swarm_health::{ProgressQuery, Selection};
-use swarm_types::Timestamp;
+use swarm_types::{NodeId, ServiceSpec, Timestamp};
 
 pub(crate) fn inspect(_: &crate::Context, request: &ApiRequest, view: &View) -> ApiResult {
     require_cluster(&view.state)?;
@@ -20,11 +20,13 @@ pub(crate) fn inspect(_: &crate::Context, request: &ApiRequest, view: &View) -> 
 
     let slots = parse_slots(request.query.get("slots"))?;
     let wants_canary = request.query.strict_flag("canary")?;
-    let selection = match service.canary {
+    let node = parse_node(request.query.get("node"), &service.current.spec)?;
+    let selection = match (node, &service.canary) {
+        (Some(node), _) => Selection::Node(node),
         _ if !slots.is_empty() => Selection::Slots(&slots),
-        Some(_) if wants_canary => Selection::Canary,
-        Some(_) => Selection::Stable,
-        None => Selection::CurrentSpec,
+        (None, Some(_)) if wants_canary => Selection::Canary,
+        (None, Some(_)) => Selection::Stable,
+        (None, None) => Selection::CurrentSpec,
     };
 
     // A drain or a move does not change the service.
@@ -41,6 +43,18 @@ pub(crate) fn inspect(_: &crate::Context, request: &ApiRequest, view: &View) -> 
 fn parse_slots(text: &str) -> Result<BTreeSet<u64>, ApiError> {
     let numbers = text.split_terminator(',').map(str::parse).collect::<Result<_, _>>();
     numbers.map_err(|_| invalid("slots", "numbers with commas", text))
+}
+
+fn parse_node(text: &str, spec: &ServiceSpec) -> Result<Option<NodeId>, ApiError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let node = NodeId::parse(text).map_err(|_| invalid("node", "the id of a node", text))?;
+    if spec.mode.global.is_none() {
+        return Err(invalid("node", "empty unless the service is global", text));
+    }
+    Ok(Some(node))
 }
 
 fn invalid(name: &str, expected: &str, text: &str) -> ApiError {

@@ -113,7 +113,9 @@ fn describe_start(state: &State, started: &VolumeMove) -> StartedVolumeMove {
     }
 
     warnings.extend(predict_file_losses(state, &uses));
-    StartedVolumeMove { status, uses, warnings }
+
+    // A volume that a global task uses cannot move.
+    StartedVolumeMove { status, uses, global_uses: Vec::new(), warnings }
 }
 
 pub(crate) async fn cancel(context: &Context, request: &ApiRequest) -> ApiResult {

@@ -14,6 +14,8 @@ async fn a_malformed_parameter_is_named() {
         ("slots=one", "slots must be numbers with commas, not \"one\""),
         ("slots=1,,2", "slots must be numbers"),
         ("slots=-1", "slots must be numbers"),
+        ("node=h1", "node must be the id of a node"),
+        ("node=0000000000000000000000001", "node must be empty unless the service is global"),
         ("canary=maybe", "invalid value for canary"),
     ] {
         let (status, body) = world.get(&format!("/swarm/services/web/progress?{query}")).await;

@@ -82,7 +82,7 @@ pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks,
     resolve_bound_volume, volume_users,
 };
-pub use queries::{move_status, volume_uses};
+pub use queries::{global_uses, move_status, volume_uses};
 pub use replaced_copies::{
     NewerCopy, awaits_copy_search, confirm_copies, end_copy_search, list_copies_to_confirm,
     newer_copies, record_replacement, require_known_age, require_not_older, start_copy_search,

@@ -3,15 +3,16 @@
 use super::{
     contents::{CopyContents, SlotCopy},
     mount_plan::DataPlacement,
-    mounts::{accepts_loss, lasting_slot, owner_of},
+    mounts::{accepts_loss, lasting_slot, mounting_tasks, owner_of},
     records::VolumeRecords,
 };
+use std::collections::BTreeSet;
 use swarm_specs::predicates::is_desired;
 use swarm_state::{Service, State, VolumeMove};
 use swarm_types::{
     NodeId,
     claims::CopyCondition,
-    volumes::{VolumeMoveStatus, VolumeRestoreStatus, VolumeUse},
+    volumes::{GlobalVolumeUse, VolumeMoveStatus, VolumeRestoreStatus, VolumeUse},
 };
 
 /// Returns where the slots of these services have their data. A task that waits for a node counts
@@ -91,6 +92,27 @@ pub fn volume_uses<'a>(
     });
     uses.dedup();
     uses
+}
+
+/// Returns the global services that mount the data of a restore on its targets. No record lists
+/// them, so their tasks decide. A primary stands for its sidecars.
+#[must_use]
+pub fn global_uses(state: &State, restore: &VolumeMove) -> Vec<GlobalVolumeUse> {
+    let mut users = BTreeSet::new();
+    for part in restore.parts() {
+        for task in mounting_tasks(state, &part.volumes, part.target) {
+            // A task that has ended for good still holds its slot, and the restore replaces it.
+            let holds_slot = is_desired(task) || !task.has_given_up_slot();
+            let Some(service) = task.service_id.and_then(|id| state.service(id)) else { continue };
+
+            let owner = &state.primary_of(&service.current.spec).unwrap_or(service).current.spec;
+            if holds_slot && owner.mode.global.is_some() {
+                users.insert((owner.name.clone(), part.target));
+            }
+        }
+    }
+
+    users.into_iter().map(|(service, node_id)| GlobalVolumeUse { service, node_id }).collect()
 }
 
 /// Lists the nodes of all members in `source` and `target`.

@@ -373,6 +373,45 @@ fn a_drained_slot_is_done_only_if_its_successor_works() {
 }
 
 #[test]
+fn the_verdict_on_one_node_of_a_global_service_ignores_the_others() {
+    let first = NodeId::from_random([1; 16]);
+    let set_availability = |world: &mut World, availability: Availability| {
+        world.edit_nodes(|node| {
+            if node.id == first {
+                node.spec.availability = availability;
+            }
+        });
+    };
+
+    for (works, expected) in [(true, "done 1/1"), (false, "failed 0/1, crashing")] {
+        let mut world = World::new();
+        world.is_cured = true;
+        assert_eq!(world.deploy("web=bad global"), "succeeded");
+        let other = world
+            .state
+            .nodes()
+            .map(|node| node.id())
+            .find(|id| *id != first)
+            .expect("the world has two nodes");
+
+        set_availability(&mut world, Availability::Drain);
+        world.run_until(|world| world.running("web").len() == 1);
+        let since = world.now();
+        let judge =
+            |world: &World, id: NodeId| world.progress_of("web", Selection::Node(id), since);
+        assert_eq!(describe(&judge(&world, first)), "done 0/0");
+
+        set_availability(&mut world, Availability::Active);
+        assert_eq!(judge(&world, first).phase, ServicePhase::Updating);
+        assert_eq!(describe(&judge(&world, other)), "done 1/1");
+
+        world.is_cured = works;
+        world.run_until(|world| judge(world, first).phase != ServicePhase::Updating);
+        assert_eq!(describe(&judge(&world, first)), expected);
+    }
+}
+
+#[test]
 fn no_rollback_follows_a_success() {
     type Wait = fn(&mut World, &str);
     let command: Wait = |world, file| {

@@ -19,15 +19,26 @@ pub(super) struct GlobalNodes {
 
 impl GlobalNodes {
     pub(super) fn of(state: &State, service: &Service) -> Self {
-        let matching = list_matching_nodes(state, service);
+        Self::among(&list_matching_nodes(state, service), service)
+    }
 
-        let active = select_working_nodes(&matching, Availability::Active);
+    /// Expects a task on `id` alone, unless the service has left that node.
+    pub(super) fn of_one(state: &State, service: &Service, id: NodeId) -> Self {
+        let mut matching = list_matching_nodes(state, service);
+        matching
+            .retain(|node| node.id() == id && node.api.spec.availability != Availability::Drain);
+
+        Self::among(&matching, service)
+    }
+
+    fn among(matching: &[&Node], service: &Service) -> Self {
+        let active = select_working_nodes(matching, Availability::Active);
         if !active.is_empty() || matching.is_empty() || service.job.is_some() {
             return Self { judged: active, are_all_unavailable: false };
         }
 
         // A paused node keeps the task that it has.
-        let paused = select_working_nodes(&matching, Availability::Pause);
+        let paused = select_working_nodes(matching, Availability::Pause);
         Self { judged: paused, are_all_unavailable: true }
     }
 

@@ -33,6 +33,8 @@ pub enum Selection<'s> {
     Stable,
     /// The slots that a drain or a move has stopped, whatever their spec.
     Slots(&'s BTreeSet<u64>),
+    /// The task of a global service that a restore has stopped on this node, whatever its spec.
+    Node(NodeId),
 }
 
 impl Selection<'_> {
@@ -42,6 +44,7 @@ impl Selection<'_> {
             Self::Canary => task.is_canary() && has_current_spec(state, task),
             Self::Stable => !task.is_canary(),
             Self::Slots(numbers) => numbers.contains(&task.slot),
+            Self::Node(id) => task.node_id == Some(id),
         }
     }
 }
@@ -123,7 +126,10 @@ impl<'a> Observation<'a> {
             }
             Some(job) => job_size(job).1,
             None if is_global => {
-                let nodes = GlobalNodes::of(state, counted);
+                let nodes = match selection {
+                    Selection::Node(id) => GlobalNodes::of_one(state, counted, id),
+                    _ => GlobalNodes::of(state, counted),
+                };
                 slots.retain(|(_, node), _| node.is_some_and(|id| nodes.judged.contains(&id)));
                 awaits_node = nodes.are_all_unavailable;
                 nodes.count_desired_tasks(counted)
@@ -136,6 +142,7 @@ impl<'a> Observation<'a> {
                 slots.retain(|(number, _), _| numbers.contains(number));
                 slots.len() as u64
             }
+            Selection::Node(_) => desired,
             Selection::Canary => canary_count(service),
             Selection::CurrentSpec | Selection::Stable => {
                 desired.saturating_sub(primary.map_or(0, |primary| primary.completed))

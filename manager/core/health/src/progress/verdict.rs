@@ -129,7 +129,7 @@ impl ServiceJudge<'_> {
             Selection::CurrentSpec if self.observed.service.is_rolled_back() => {
                 ServicePhase::RolledBack
             }
-            Selection::CurrentSpec | Selection::Slots(_) => ServicePhase::Done,
+            Selection::CurrentSpec | Selection::Slots(_) | Selection::Node(_) => ServicePhase::Done,
         }
     }
 
@@ -312,7 +312,7 @@ impl ServiceJudge<'_> {
     fn find_stable_time(&self) -> Timestamp {
         let observed = self.observed;
         let monitor = match self.query.selection {
-            Selection::Slots(_) => observed.monitor().min(UPDATE_MONITOR),
+            Selection::Slots(_) | Selection::Node(_) => observed.monitor().min(UPDATE_MONITOR),
             _ => observed.monitor(),
         };
 
@@ -365,7 +365,12 @@ impl ServiceJudge<'_> {
     /// Judges the sidecars beside the running tasks. One that the client may not see does not count.
     fn judge_sidecars(&self) -> Verdict {
         let slots = BTreeSet::from_iter(self.observed.running.iter().map(|task| task.slot));
-        let query = ProgressQuery { selection: Selection::Slots(&slots), ..self.query };
+        let selection = match self.query.selection {
+            // The tasks of a global service have the same slot number on all nodes.
+            Selection::Node(id) if !slots.is_empty() => Selection::Node(id),
+            _ => Selection::Slots(&slots),
+        };
+        let query = ProgressQuery { selection, ..self.query };
         let sidecars = self.state().sidecars_of(&self.observed.service.current.spec);
 
         let placed_by = query.since.max(self.observed.running_since).after(PLACEMENT_TIMEOUT);

@@ -8,7 +8,9 @@
 
 use super::{restore_group::RestoreGroup, ties::ProjectTie};
 use std::collections::{BTreeMap, BTreeSet};
-use swarm_data::volumes::{commands::VolumeError, members::MemberVolume, move_status, volume_uses};
+use swarm_data::volumes::{
+    commands::VolumeError, global_uses, members::MemberVolume, move_status, volume_uses,
+};
 use swarm_specs::predicates::is_node_gone;
 use swarm_state::{CopyState, Departure, State, VolumeCopy, VolumeMove};
 use swarm_types::{
@@ -167,7 +169,12 @@ fn describe_running(state: &State, moving: &VolumeMove) -> StartedVolumeMove {
     let mut uses = volume_uses(state, services, Some(moving.source));
     uses.retain(|used| moving.volumes.contains(&used.volume));
 
-    StartedVolumeMove { status: move_status(state, moving, 0), uses, warnings: Vec::new() }
+    StartedVolumeMove {
+        status: move_status(state, moving, 0),
+        uses,
+        global_uses: global_uses(state, moving),
+        warnings: Vec::new(),
+    }
 }
 
 /// Why a volume of the node gets no restore.

@@ -11,6 +11,7 @@ mod whole_node;
 use super::*;
 use swarm_data::backups::FormerHosts;
 use swarm_data::backups::{self, Coverage};
+use swarm_data::volumes::global_uses;
 use swarm_planner::restored_nodes::plan_restored_nodes;
 use swarm_planner::task_reports::record_statuses;
 use swarm_specs::service_status::service_status;
@@ -196,6 +197,24 @@ fn a_restore_in_place_stops_all_users_only_for_the_exchange() {
     assert_eq!([world.running("agent"), world.running("log")], [1, 0]);
     end_pass(&mut world, Ok(()));
     assert_eq!(["db.1", "agent.n1", "log.1"].map(|slot| location(&mut world, slot)), ["n1"; 3]);
+}
+
+#[test]
+fn a_restore_names_the_global_services_that_mount_its_data_on_its_node() {
+    let world = World::with_nodes(2).global_with("agent", mount("data"));
+    let mut world = saved(world.global_with("other", mount("logs")));
+    let expected = [swarm_types::volumes::GlobalVolumeUse {
+        service: "agent".to_owned(),
+        node_id: world.node_id("n2"),
+    }];
+
+    restore(&mut world, RestoreRequest { from: "n2", ..of("data") }, "");
+    assert_eq!(global_uses(&world.state, &last_move(&world)), expected);
+
+    // A client that follows a running restore finds the task stopped.
+    advance_to(&mut world, MovePhase::Finishing);
+    assert_waits(&mut world, "agent.n2", "volume data is being restored on node n2");
+    assert_eq!(global_uses(&world.state, &last_move(&world)), expected);
 }
 
 #[test]
