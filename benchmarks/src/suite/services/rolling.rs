@@ -1,8 +1,9 @@
 //! Measures an update of ten replicas that have no health check, and listen two seconds after their
 //! start. Clients use a published port and a route meanwhile. The update has the default settings.
 //!
-//! Docker Swarm needs a health check to wait for such a program. It gets no traffic, because it has
-//! no routes, and its routing mesh needs IPVS. The systems take turns.
+//! Docker Swarm needs a health check to wait for such a program. Its tasks are on an overlay network
+//! too. It gets no traffic, because it has no routes, and its routing mesh needs IPVS. The systems
+//! take turns.
 
 use crate::benchmark::{Benchmark, Options, median, ratios, seconds, summarize};
 use crate::suite::traffic::{
@@ -28,6 +29,7 @@ pub(crate) const BENCHMARK: Benchmark = Benchmark {
 
 const WORKERS: u8 = 2;
 const REPLICAS: usize = 10;
+const DOCKER_NETWORK: &str = "docker-bench";
 /// A file costs less CPU time than the image's CGI script.
 const LATE_SERVER: &str = "hostname >/www/name && sleep 2 && exec web";
 /// The target, as a multiple of the time of Docker Swarm.
@@ -134,6 +136,8 @@ fn update_in_docker_swarm(cluster: &Cluster) -> Result<Duration> {
     let api = |request: &Request| cluster.host(1).docker_api(request);
     docker_swarm::form(cluster, 1)?;
 
+    let network = json!({"Name": DOCKER_NETWORK, "Driver": "overlay"});
+    api(&Request::post("/networks/create", &network))?.ok()?;
     api(&Request::post("/services/create", &checked_spec("1")))?.ok()?;
     queries::wait_for_tasks(api, REPLICAS, TIMEOUT)?;
     time_update(&api, &checked_spec("2"))
@@ -192,9 +196,11 @@ fn served_spec(version: &str) -> Value {
     spec
 }
 
-/// Has a health check each second. Its retries outlast the start.
+/// Has a health check each second. Its retries outlast the start. A virtual address would need IPVS.
 fn checked_spec(version: &str) -> Value {
     let mut spec = plain_spec(version);
+    spec["TaskTemplate"]["Networks"] = json!([{"Target": DOCKER_NETWORK}]);
+    spec["EndpointSpec"] = json!({"Mode": "dnsrr"});
     spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = json!({
         "Test": ["CMD", "wget", "-qO", "/dev/null", format!("http://127.0.0.1:{PORT}/name")],
         "Interval": 1_000_000_000_u64,
