@@ -17,7 +17,7 @@ const HOST_PORT: u16 = 18_600;
 const MESH_PORT: u16 = 18_601;
 const HOST_MODE_PORT: u16 = 18_602;
 /// The first host answers at these addresses too, but has only the last on an interface.
-const METADATA: &str = "169.254.169.254";
+const LINK_LOCAL: &str = "169.254.169.7";
 const INTERNET: &str = "203.0.113.1";
 const SECOND_ADDRESS: &str = "203.0.113.2";
 /// Only the first host has this tag.
@@ -53,7 +53,7 @@ fn check_network(cluster: &Cluster) -> Result<()> {
     set_up_hosts(cluster)?;
     let [manager, worker] = [1, WORKER].map(|number| cluster.host(number).ip().to_string());
     let closed =
-        [&manager, &worker, METADATA, SECOND_ADDRESS].map(|host| format!("{host}:{HOST_PORT}"));
+        [&manager, &worker, LINK_LOCAL, SECOND_ADDRESS].map(|host| format!("{host}:{HOST_PORT}"));
     let open = [
         (INTERNET, HOST_PORT),
         (&manager, MESH_PORT),
@@ -117,9 +117,11 @@ fn check_network(cluster: &Cluster) -> Result<()> {
 }
 
 fn set_up_hosts(cluster: &Cluster) -> Result<()> {
-    for (command, address) in
-        [("route add local", METADATA), ("route add local", INTERNET), ("addr add", SECOND_ADDRESS)]
-    {
+    for (command, address) in [
+        ("route add local", LINK_LOCAL),
+        ("route add local", INTERNET),
+        ("addr add", SECOND_ADDRESS),
+    ] {
         cluster.host(1).sh(&format!("ip {command} {address} dev lo"))?.ok()?;
         cluster.testbed().change_routes(
             cluster.host(WORKER),

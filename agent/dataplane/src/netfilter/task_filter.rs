@@ -369,3 +369,22 @@ fn anonymous_set<T: Ord + Display>(elements: impl Iterator<Item = T>) -> Option<
     let elements = Vec::from_iter(BTreeSet::from_iter(elements).iter().map(T::to_string));
     if elements.is_empty() { None } else { Some(format!("{{ {} }}", elements.join(", "))) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rules_drop_the_metadata_addresses_outside_the_link_local_ranges() {
+        let rules = host_chains(&TaskFilterConfig::default());
+
+        for (family, address) in [("ip", "100.100.100.200"), ("ip6", "fd00:ec2::/32")] {
+            let is_drop = |rule: &str| {
+                rule.starts_with(&format!("{family} daddr {{"))
+                    && rule.contains(address)
+                    && rule.ends_with("} drop")
+            };
+            assert!(rules.lines().map(str::trim).any(is_drop), "{address}: {rules}");
+        }
+    }
+}

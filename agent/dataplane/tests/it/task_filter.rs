@@ -14,7 +14,8 @@ use swarm_dataplane::{
 const NODE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 const BRIDGES: [&str; 2] = ["docker_gwbridge", "docker0"];
 
-/// Host 2 also stands for the internet and for metadata services.
+/// Host 2 also stands for the internet and for a metadata service. It has an ordinary link-local
+/// address for that, because no test may send to the address of a real one.
 fn setup() -> (Testbed, TaskFilter, TaskFilterConfig) {
     let mut bed = Testbed::new();
     let [one, two] = ["h1", "h2"].map(|name| bed.full_name(name));
@@ -26,9 +27,7 @@ fn setup() -> (Testbed, TaskFilter, TaskFilterConfig) {
         ip(&format!("-n {host} route add default via 192.0.2.{other}"));
         ip(&format!("-n {host} route add default via 2001:db8::{other}"));
     }
-    for address in
-        ["203.0.113.1", "169.254.169.254", "100.100.100.200", "2001:db8:1::1", "fd00:ec2::254"]
-    {
+    for address in ["203.0.113.1", "169.254.169.7", "2001:db8:1::1"] {
         ip(&format!("-n {two} addr add {address} dev lo"));
     }
     for (number, bridge) in BRIDGES.iter().enumerate() {
@@ -124,18 +123,7 @@ fn a_task_on_a_bridge_reaches_only_published_ports_and_the_internet() {
             false,
             true,
         ),
-        (
-            &other,
-            &[
-                "192.0.2.2:8001",
-                "[2001:db8::2]:9",
-                "169.254.169.254:8000",
-                "100.100.100.200:9",
-                "[fd00:ec2::254]:9",
-            ],
-            false,
-            true,
-        ),
+        (&other, &["192.0.2.2:8001", "[2001:db8::2]:9", "169.254.169.7:8000"], false, true),
         (&neighbour.0, &["172.30.0.5:8000", "[fe80::5%99]:9"], false, false),
         (&standalone.0, &["172.30.1.6:8000", "[fd30:1::6]:9"], false, false),
     ] {
@@ -145,7 +133,7 @@ fn a_task_on_a_bridge_reaches_only_published_ports_and_the_internet() {
             assert_path(&restricted.0, receiver, to, is_open);
         }
     }
-    assert_path(&without_overlay.0, &other, "169.254.169.254:53", true);
+    assert_path(&without_overlay.0, &other, "169.254.169.7:53", true);
     assert_path(&without_overlay.0, &standalone.0, "172.30.1.6:53", false);
     serve(&restricted.0, "task", 80, 1);
     assert_eq!(query(&other, ([172, 30, 0, 2], 80)), "task 192.0.2.2");
