@@ -97,6 +97,7 @@ pub mod restored_nodes;
 pub mod revisions;
 pub mod rollbacks;
 pub mod rotations;
+pub mod routed_ports;
 pub mod service_gap;
 pub mod task_reports;
 pub mod unfinished_updates;
