@@ -61,6 +61,8 @@
 //!   rollback restores.
 //! - `kept_tasks/`: which tasks wait for their node, and which stay on it through a reboot.
 //! - `service_gap.rs`: whether the proxies hold the requests of a service that no task serves.
+//! - `routed_ports.rs`: to which ports the routes of a service lead. `changed_routers.rs` says
+//!   whether an update has led a router to a closed port of another service.
 //! - `revisions.rs`: whether a change of a service is a revision.
 //! - `volume_moves/`: the phases of a move, and of a restore, which is a move from a backup.
 //!   `recovery.rs` places the data of a restored cluster.
@@ -86,6 +88,7 @@ pub mod sidecars;
 pub mod attachments;
 pub mod autoscale;
 pub mod canary;
+pub mod changed_routers;
 pub mod commands;
 pub mod cron;
 pub mod failure_policy;

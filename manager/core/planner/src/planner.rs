@@ -8,6 +8,7 @@ use crate::{
     },
     allocator::{addresses, awaited_ports::lacks_port, lost_holders::is_reclaimable, networks},
     attachments::reap_attachments,
+    changed_routers::ChangedRouters,
     clock_skew::{correct_timestamps, rollout_written_at, task_written_at},
     dirty_set::DirtySet,
     join_timeout::remove_overdue,
@@ -71,6 +72,7 @@ pub struct Planner {
     absent: BTreeSet<ServiceId>,
     /// The services with a task whose stop is held, or ignores the quorum.
     with_quorum_marks: BTreeSet<ServiceId>,
+    changed_routers: ChangedRouters,
     /// The unschedulable tasks that fit once all their predecessors stop together.
     swappable: BTreeSet<TaskId>,
     /// The tasks without a service.
@@ -108,6 +110,7 @@ impl Planner {
             relocating: BTreeSet::new(),
             absent: BTreeSet::new(),
             with_quorum_marks: BTreeSet::new(),
+            changed_routers: ChangedRouters::of(state),
             swappable: BTreeSet::new(),
             attachments: BTreeMap::new(),
             dirty_set: DirtySet::default(),
@@ -171,6 +174,7 @@ impl Planner {
             self.mark_next_writers(event, state);
             self.mark_absences(event);
             self.mark_port_claimants(event);
+            self.changed_routers.observe(event, state, &mut self.dirty_set);
             self.observe_homes(event, state);
             if let Some(Object::Task(task)) = &event.new
                 && is_reclaimable(state, task)
@@ -298,6 +302,7 @@ impl Planner {
         let evicted = self.find_evictions(state);
         self.mark_held_slots();
         self.mark_related_services();
+        self.changed_routers.forget_settled(state, now);
 
         let loads = &mut self.loads;
         let dirty_set = &mut self.dirty_set;

@@ -15,6 +15,7 @@
 
 use crate::{
     autoscale::{running_count, set_count},
+    changed_routers::awaits_backend,
     failure_policy::rolls_back_by_default,
     orchestrator::UpdateSettings,
     pending_rollbacks::pending_rollback,
@@ -122,6 +123,11 @@ impl TaskEffect {
 /// roll it back or a task does not listen. Two bad specs in a row would otherwise end at the first of
 /// them.
 fn is_unproven(state: &State, service: &Service, now: Timestamp) -> bool {
+    // The service's own tasks prove nothing about a router that leads elsewhere.
+    if awaits_backend(state, service) {
+        return true;
+    }
+
     let new_tasks = || {
         let tasks = state.tasks_of_service(service.id);
         tasks.filter(|task| is_live(task) && has_current_spec(state, task))

@@ -7,7 +7,10 @@ use super::{
 };
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use swarm_health::{Failure, Observation, is_under_way};
-use swarm_planner::{failure_policy::is_update_revocable, orchestrator::plan_job_cancellation};
+use swarm_planner::{
+    changed_routers::awaits_backend, failure_policy::is_update_revocable,
+    orchestrator::plan_job_cancellation,
+};
 use swarm_specs::predicates::{has_interruptible_start, is_created_by_update, last_end};
 use swarm_state::{Change, DeploymentStep, Object, Rollout, Service, StackDeployment, State};
 use swarm_types::{FailureAction, Timestamp, deploy::ServicePhase, readiness::read_ready_timeout};
@@ -244,11 +247,12 @@ impl Judge<'_> {
     /// A task that has yet to run ends its update only if that brings the former spec back. A pause
     /// would not, and the rollback of the stack needs no help.
     fn should_expire(&self, observed: &Observation<'_>) -> bool {
-        if observed.unready.iter().any(|task| task.awaits_port()) {
+        let service = observed.service;
+        let lacks_port = observed.unready.iter().any(|task| task.awaits_port());
+        if lacks_port || awaits_backend(self.state, service) {
             return true;
         }
 
-        let service = observed.service;
         if self.deployment.fallback.is_some() || !is_update_revocable(self.state, service) {
             return false;
         }
@@ -267,7 +271,10 @@ impl Judge<'_> {
         for step in self.deployment.steps.iter().filter(|step| is_open(step.phase)) {
             let Some(observed) = self.view.observations.get(&*step.name) else { continue };
             let service = observed.service;
-            if service.canary.is_some() || observed.is_ready() && service.is_updating() {
+            let is_monitored = observed.is_ready()
+                && service.is_updating()
+                && !awaits_backend(self.state, service);
+            if service.canary.is_some() || is_monitored {
                 return false;
             }
             if self.find_own_deadline(step, observed).is_some_and(|at| self.time.now < at) {

@@ -96,16 +96,65 @@ fn a_deployment_fails_if_a_route_leads_to_a_closed_port_of_another_stack() {
         let mut world = World::with_proxy();
         world.update("api=1 outside routed port-label");
         world.run_until(|world| world.running("api") == ["1"]);
-        let rule = PortRule { routed: [81].into(), ..PortRule::default() };
-        world.report_with("api", |status| {
-            let listening = rule.judge(&[([0; 4], open).into()].into());
-            TaskStatus { listening: Some(Box::new(listening)), ..status }
-        });
+        report_port_of_api(&mut world, open);
 
         let outcome = world.deploy("front=1 routed traefik via:web");
 
         assert!(outcome.ends_with(expected), "{outcome}");
     }
+}
+
+/// The agent has judged the task by the routed port 81.
+fn report_port_of_api(world: &mut World, open: u16) {
+    let rule = PortRule { routed: [81].into(), ..PortRule::default() };
+    world.report_with("api", |status| {
+        let listening = rule.judge(&[([0; 4], open).into()].into());
+        TaskStatus { listening: Some(Box::new(listening)), ..status }
+    });
+}
+
+/// `front` has no router yet, and `api` lacks the port of its load balancer `web`.
+fn with_closed_backend() -> World {
+    let mut world = World::with_proxy();
+    world.update("api=1 outside routed port-label");
+    assert_eq!(world.deploy("front=1 routed"), "succeeded");
+    world.run_for(30);
+    report_port_of_api(&mut world, 80);
+    world
+}
+
+fn has_router(world: &World) -> bool {
+    let front = world.state.service_named("front").expect("the service exists");
+    front.current.spec.labels.contains_key("traefik.http.routers.a.service")
+}
+
+#[test]
+fn the_timeout_of_a_deployment_rolls_back_a_router_to_a_closed_port() {
+    let mut world = with_closed_backend();
+
+    let outcome = world.deploy("front=1 routed traefik via:web");
+
+    assert_eq!(
+        outcome,
+        "failed service front: update rolled back because a route leads to a closed port of \
+         another service"
+    );
+    assert!(!has_router(&world));
+    assert!(world.seconds < 610, "the update's own deadline has ended it");
+}
+
+#[test]
+fn a_command_names_the_closed_backend_until_its_router_rolls_back() {
+    let mut world = with_closed_backend();
+    let since = world.now();
+
+    world.update("front=1 routed traefik via:web");
+    world.run_for(20);
+
+    let message = world.progress("front", since).message;
+    assert_eq!(message, "a route leads to api, and the task listens on 80, not on 81");
+    assert_eq!(world.await_verdict("front").phase, ServicePhase::RolledBack);
+    assert!(!has_router(&world));
 }
 
 #[test]

@@ -258,6 +258,10 @@ impl ServiceJudge<'_> {
             return self.judge_surplus();
         }
         if self.awaits_updater() {
+            if let Some(trouble) = observed.find_closed_backend(self.view, now) {
+                return Verdict::Pending(trouble);
+            }
+
             let text = "Waiting until the update can no longer roll back...";
             return Verdict::Pending(plain_trouble(ProgressCause::Verifying, text));
         }

@@ -18,6 +18,7 @@ mod readiness;
 mod relocation;
 mod restart;
 mod restart_permits;
+mod routers;
 mod schedules;
 mod sidecars;
 mod status;

@@ -181,7 +181,7 @@ fn a_spec_whose_task_does_not_listen_is_no_target_of_a_rollback() {
     assert_eq!(previous.template, working);
 }
 
-fn miss_routed_port(status: TaskStatus) -> TaskStatus {
+pub(crate) fn miss_routed_port(status: TaskStatus) -> TaskStatus {
     let rule = PortRule { routed: [81].into(), ..PortRule::default() };
     let listening = rule.judge(&[([0; 4], 80).into()].into());
     TaskStatus { listening: Some(Box::new(listening)), ..status }
