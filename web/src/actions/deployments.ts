@@ -109,12 +109,14 @@ const hasImage = (pinned: string, image: string) => pinned === image || [image, 
 
 export async function restoreStack(stack: string, to: number): Promise<Action> {
   const rollBack = (query: object) => call("post", "/swarm/stacks/{id}/rollback", { id: stack, query: { to, ...query } });
-  const plan = (await rollBack({ "dry-run": true })) as StackPlan;
+  const fetchPlan = async (showsValues: boolean) => (await rollBack({ "dry-run": true, "show-values": showsValues })) as StackPlan;
+  const plan = await fetchPlan(false);
   return {
     title: `Roll ${stack} back to revision ${to}`,
     verb: "Roll back",
     preview: () => ({
       ...previewPlan(plan, "The numbers of replicas stay. No migration runs, and none is undone."),
+      fetchValues: async () => (await fetchPlan(true)).Changes,
       command: command(`stack rollback --to ${to}`, stack),
       apply: () => rollBack({ base: plan.Base }).then(() => ({ path: pathTo("stacks", stack) })),
     }),
