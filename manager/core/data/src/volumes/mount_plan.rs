@@ -10,12 +10,13 @@
 //! NFS volume or the bind of a global service. `backups/needs.rs` judges it.
 
 use super::{
+    missing_data::backup_of,
     mounts::{accepts_loss, own_claims},
     records::VolumeRecords,
 };
 use swarm_state::{Service, Task, VolumeCopy};
 use swarm_types::{
-    ServiceSpec, SpecId,
+    NodeId, ServiceSpec, SpecId,
     claims::{DataClaim, is_host_path},
     volumes::{VolumeWriters, writers_label},
 };
@@ -122,6 +123,27 @@ impl<'a> VolumeRecords<'a> {
     pub fn may_await_data(&self, owner: &Service, task: &Task) -> bool {
         let plans = self.plan_mounts(owner, task.spec, task.slot);
         plans.iter().any(|plan| plan.placement != DataPlacement::AnyCopy)
+    }
+
+    /// Whether the record on `node` stands for files that each host has, such as `/var/log`. They
+    /// are no data, so a task leaves nothing behind there, and misses nothing without that node.
+    ///
+    /// A backup or a sticky user makes such a path data.
+    #[must_use]
+    pub fn belongs_to_host(&self, name: &str, node: NodeId) -> bool {
+        if !is_host_path(name) {
+            return false;
+        }
+
+        let is_saved = backup_of(self.state, name, node).is_some_and(|source| !source.is_retired);
+        let copy = self.get(name).and_then(|volume| volume.copies.get(&node));
+        let has_sticky_user = copy
+            .into_iter()
+            .flat_map(|copy| copy.slots.keys())
+            .filter_map(|service| self.state.service_named(service))
+            .any(|service| self.is_sticky_data(name, &service.current.spec));
+
+        !is_saved && !has_sticky_user
     }
 
     /// Whether another service keeps its only copy under this name. For example, three replicas of

@@ -505,7 +505,10 @@ impl<'a> VolumeRecords<'a> {
         }
 
         let homes = self.likely_homes(volume, owner, task);
-        let has_data = |home: NodeId| volume.copies[&home].state == CopyState::InUse;
+        let has_data = |home: NodeId| {
+            volume.copies[&home].state == CopyState::InUse
+                && !self.belongs_to_host(&volume.name, home)
+        };
         let (rank, home) =
             homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;
         if rank == HomeRank::Own {

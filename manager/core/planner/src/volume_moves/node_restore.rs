@@ -9,7 +9,8 @@
 use super::{restore_group::RestoreGroup, ties::ProjectTie};
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_data::volumes::{
-    commands::VolumeError, global_uses, members::MemberVolume, move_status, volume_uses,
+    commands::VolumeError, global_uses, members::MemberVolume, move_status, records::VolumeRecords,
+    volume_uses,
 };
 use swarm_specs::predicates::is_node_gone;
 use swarm_state::{CopyState, Departure, State, VolumeCopy, VolumeMove};
@@ -57,11 +58,13 @@ fn find_nodes<'a>(state: &'a State, text: &str) -> BTreeMap<NodeId, &'a str> {
 
 fn list_lost_data(state: &State, node: NodeId) -> BTreeSet<&str> {
     let is_gone = is_node_gone(state, node);
+    let records = VolumeRecords::new(state);
 
     let mut names = BTreeSet::new();
     for volume in state.volumes().iter() {
         let Some((_, copy)) = volume.homes().find(|(id, _)| *id == node) else { continue };
-        if is_gone || copy.condition == CopyCondition::Lost {
+        let is_lost = is_gone || copy.condition == CopyCondition::Lost;
+        if is_lost && !records.belongs_to_host(&volume.name, node) {
             names.insert(volume.name.as_str());
         }
     }

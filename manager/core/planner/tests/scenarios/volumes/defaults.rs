@@ -126,6 +126,22 @@ fn a_path_of_the_host_pins_nothing_and_another_bind_does() {
 }
 
 #[test]
+fn a_task_leaves_nothing_behind_in_a_path_of_the_host() {
+    for source in ["/var/log", "/tmp"] {
+        let mut world =
+            World::with_nodes(2).service_with("db", 1, super::claims::bind(source)).settled();
+        assert_eq!(location(&mut world, "db.1"), "n1");
+
+        world.update("db", constrain(&["node.hostname==n2"]));
+
+        assert_eq!(location(&mut world, "db.1"), "n2", "{source}");
+        assert!(unsettled_copies(&world.state).is_empty(), "{source}");
+        let record = world.state.volumes().named(source).expect("the bind has a record");
+        assert!(record.copies.values().all(|copy| copy.problem().is_none()), "{record:?}");
+    }
+}
+
+#[test]
 fn six_replicas_with_a_cache_fail_over_and_a_volume_for_each_slot_waits() {
     for (sources, survivors) in [("cache", 6), ("cache data-{{.Task.Slot}}", 4)] {
         let mut world = World::with_nodes(3).service_with("web", 6, mount(sources)).settled();

@@ -39,6 +39,25 @@ fn all_data_of_a_dead_node_returns_once() {
 }
 
 #[test]
+fn a_path_of_the_host_needs_no_backup_unless_its_slot_waits_for_it() {
+    for (source, is_sticky, obstacles) in
+        [("/tmp", false, 0), ("/tmp", true, 1), ("/srv/db", false, 1)]
+    {
+        let edit = |spec: &mut ServiceSpec| {
+            super::super::claims::bind(source)(spec);
+            if is_sticky {
+                label(STICKY_LABEL, "true")(spec);
+            }
+        };
+        let mut world = World::with_nodes(2).service_with("db", 1, edit).settled();
+
+        world.down("n1");
+
+        assert_eq!(plan(&world).obstacles.len(), obstacles, "{source}, sticky: {is_sticky}");
+    }
+}
+
+#[test]
 fn a_node_with_all_its_data_is_refused() {
     let world = saved(database());
 
