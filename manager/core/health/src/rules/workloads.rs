@@ -16,7 +16,7 @@ use swarm_planner::{
     rotations::rotated_version,
 };
 use swarm_specs::predicates::ended_by_itself;
-use swarm_state::{Node, RestoreKind, Service, State, VolumeMove};
+use swarm_state::{CopyState, Node, RestoreKind, Service, State, VolumeMove};
 use swarm_types::{
     NodeId, NodeState, PIN_LABEL, TaskState, Timestamp,
     access::stack_of,
@@ -274,7 +274,7 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
             later.attempt > ended.attempt && !later.volumes.is_disjoint(&ended.volumes)
         })
     };
-    let name = ended.volumes.first()?;
+    let name = ended.volumes.iter().find(|name| !is_settled_since(&view.state, ended, name))?;
     if ended.phase != MovePhase::Failed || is_repeated() {
         return None;
     }
@@ -317,6 +317,24 @@ fn describe_failed_move(view: &View, ended: &VolumeMove) -> Option<Problem> {
         &advice,
         repeat_move(&view.state, ended, name),
     ))
+}
+
+/// Whether the operator has chosen other files for the volume after the move had ended, as
+/// `volume adopt` does. Another attempt would replace them.
+fn is_settled_since(state: &State, ended: &VolumeMove, name: &str) -> bool {
+    let Some(volume) = state.volumes().named(name) else { return false };
+
+    // An adoption pins the volume. A task that merely fails over to an empty one does not.
+    if !volume.is_pinned {
+        return false;
+    }
+
+    // While the source is current, a new copy on a third node is that of another replica.
+    let is_source_current = volume.current_copies().any(|(node, _)| node == ended.source);
+    volume.copies.iter().any(|(node, copy)| {
+        let is_new = copy.state == CopyState::InUse && copy.recorded_at > ended.phase_since;
+        is_new && (!is_source_current || [ended.source, ended.target].contains(node))
+    })
 }
 
 fn repeat_move(state: &State, ended: &VolumeMove, name: &str) -> Remedy {

@@ -1,6 +1,7 @@
 //! Tests the checks `volume` and `data`.
 
 use crate::world::{HOUR, START, World, container_of};
+use std::time::Duration;
 use swarm_state::{
     CopyReplacement, CopyState, Departure, Object, ReplacingData, Requester, RestoreKind, Volume,
     VolumeCopy, VolumeMove, VolumeRestore,
@@ -68,6 +69,33 @@ fn a_recovery_that_has_yielded_to_the_returned_host_is_no_problem() {
     add_transfer(&mut world, 1, MovePhase::Failed, Some(restore));
 
     assert_eq!(world.report(1), "");
+}
+
+#[test]
+fn a_failed_restore_is_a_problem_until_the_operator_adopts_other_files() {
+    let later = START.after(Duration::from_secs(1));
+
+    for (situation, is_pinned, recorded_at, is_reported) in [
+        ("an earlier adoption", true, START, true),
+        ("a failover to an empty volume", false, later, true),
+        ("a later adoption", true, later, false),
+    ] {
+        let mut world = World::new();
+        let restore = VolumeRestore {
+            kind: RestoreKind::Replace,
+            origin: world.node("n1").id(),
+            snapshots: [].into(),
+            requester: Requester::Cluster,
+            members: None,
+        };
+        add_transfer(&mut world, 1, MovePhase::Failed, Some(restore));
+
+        let node = world.node("n2");
+        let copies = [(node.id(), VolumeCopy::new(&node, CopyState::InUse, recorded_at))].into();
+        world.put(Object::Volume(Volume { copies, is_pinned, ..Volume::new("db") }.into()));
+
+        assert_eq!(world.report(2).contains("was not restored"), is_reported, "{situation}");
+    }
 }
 
 #[test]
