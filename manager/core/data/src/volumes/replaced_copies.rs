@@ -69,7 +69,7 @@ pub fn record_replacement(
     let continued_from = match by {
         ReplacingData::Backup(taken_at) => Some(taken_at),
         ReplacingData::OtherFiles => {
-            successor.and_then(|source| find_move_time(volume, source, node))
+            successor.and_then(|source| find_move_time(state, volume, source, node))
         }
         ReplacingData::Move | ReplacingData::EmptyVolume => None,
     };
@@ -86,8 +86,18 @@ pub fn record_replacement(
 }
 
 /// Returns when the data has moved from `source`, if that copy is a predecessor of the one on `node`.
-fn find_move_time(volume: &Volume, source: NodeId, node: NodeId) -> Option<Timestamp> {
-    let kept = volume.copies.get(&source).filter(|copy| copy.state == CopyState::Kept)?;
+/// The host of `source` may have had another id then.
+fn find_move_time(
+    state: &State,
+    volume: &Volume,
+    source: NodeId,
+    node: NodeId,
+) -> Option<Timestamp> {
+    let of_host = match volume.copies.get(&source) {
+        Some(own) => Some(own),
+        None => find_copy_of_former_node(state, volume, state.node(source)?),
+    };
+    let kept = of_host.filter(|copy| copy.state == CopyState::Kept)?;
 
     match kept.replacement? {
         CopyReplacement { at, by: ReplacingData::Move, successor: Some(successor), .. }

@@ -151,6 +151,22 @@ fn the_source_of_a_move_is_older_unless_an_earlier_backup_replaces_the_target() 
 }
 
 #[test]
+fn the_source_of_a_move_stays_older_if_its_host_adopts_it_under_a_new_id() {
+    let mut world = database();
+    move_to_n2(&mut world);
+    world.scale("db", 0);
+    world.settle();
+    world.down("n1");
+    world.down("n2");
+    world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
+
+    let changes = adopt_volume(&world.state, "data", world.node("n3"), "", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+
+    assert_eq!(list_newer(&world), "data@n2");
+}
+
+#[test]
 fn a_restore_in_place_sets_a_newer_copy_aside() {
     let mut world = saved(database());
 
