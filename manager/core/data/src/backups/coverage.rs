@@ -255,10 +255,14 @@ fn find_uses(state: &State) -> UsesByCopy<'_> {
     add_task_uses(state, &mut uses);
     add_idle_uses(state, &mut uses);
 
-    // An outdated copy gets no backup.
-    uses.retain(|(name, node), _| {
-        state.volumes().named(name).and_then(|volume| volume.state_on(*node))
-            != Some(CopyState::Kept)
+    // An outdated copy gets no backup, unless a global task still writes it. No command waits for
+    // the stop of such a task.
+    uses.retain(|(name, node), of_copy| {
+        let recorded = state.volumes().named(name).and_then(|volume| volume.state_on(*node));
+        let is_written = of_copy.iter().any(|used| {
+            used.user.slot == 0 && !used.is_reader && used.user.task.is_some_and(is_running)
+        });
+        recorded != Some(CopyState::Kept) || (is_written && !is_node_gone(state, *node))
     });
     uses
 }
