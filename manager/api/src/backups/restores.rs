@@ -18,7 +18,8 @@ use swarm_admission::{
 use swarm_data::{
     backups::{awaited_managers, target_owner},
     volumes::{
-        VolumeError, global_uses, has_backup_name, move_status, volume_uses, warn_of_cut_off_node,
+        VolumeError, global_copies::list_global_tasks, global_uses, has_backup_name, move_status,
+        volume_uses, warn_of_cut_off_node,
     },
 };
 use swarm_planner::{
@@ -281,7 +282,9 @@ fn describe_replaced_files(state: &State, moving: &VolumeMove) -> Vec<String> {
     for name in &moving.volumes {
         let record = state.volumes().named(name);
         let has_copy = record.is_some_and(|record| record.copies.contains_key(&moving.target));
-        let may_have_files = moving.source == moving.target || is_bind_path(name) || has_copy;
+        let has_global_task = !list_global_tasks(state, name, moving.target).is_empty();
+        let may_have_files =
+            moving.source == moving.target || is_bind_path(name) || has_copy || has_global_task;
         if replaces_files && may_have_files {
             let replaced = replaced_volume_name(name, moving.attempt);
             warnings.push(format!(

@@ -5,6 +5,7 @@
 //! on n2.
 
 use super::{
+    global_copies::find_global_owner,
     members::MemberVolume,
     missing_data::backup_of,
     mounts::{slot_data, volume_users},
@@ -44,6 +45,11 @@ pub enum VolumeError {
     InUse { volume: String, service: String, node: String, remedy: &'static str },
     #[error("the global service {0} uses the volume, and its task cannot change its node")]
     GlobalUser(String),
+    #[error(
+        "node {node} has its own volume {volume} for the global service {service}: \
+         get the files of another node with `--as NEW_VOLUME`"
+    )]
+    GlobalCopy { volume: String, service: String, node: String },
     #[error("node {node} already has a volume {volume}")]
     Occupied { volume: String, node: String },
     #[error("volume {volume} is already on node {node}")]
@@ -339,7 +345,7 @@ fn forget_copy(
 }
 
 /// Declares that `node` has the data. It takes the place of the copy on `from`, or else of all
-/// other copies.
+/// other copies. Those of a global service stay current.
 pub fn adopt_volume(
     state: &State,
     name: &str,
@@ -410,17 +416,37 @@ pub(super) fn find_replaced_copies(
             return Err(VolumeError::Ambiguous { volume: name.to_owned(), flag: "from" });
         }
         // The target has the only current data from now on.
-        "" => volume.current_copies().map(|(node, _)| node).collect(),
+        "" => volume
+            .current_copies()
+            .map(|(node, _)| node)
+            .filter(|node| find_lasting_owner(state, volume, *node).is_none())
+            .collect(),
         // The other replicas keep their copies.
         _ => {
             let source = select_copy(state, volume, from, "from")?;
             require_no_sibling(volume, source, target)?;
+            if source != target.id()
+                && !is_node_gone(state, source)
+                && let Some(service) = find_lasting_owner(state, volume, source)
+            {
+                return Err(VolumeError::GlobalUser(service.to_owned()));
+            }
             vec![source]
         }
     };
 
     replaced.retain(|node| *node != target.id());
     Ok(replaced)
+}
+
+/// Returns the global service that still needs the copy on `node`. The copy of a removed node, and
+/// one that a restored swarm lacks, waits for a successor instead.
+fn find_lasting_owner<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a str> {
+    if state.node(node).is_none() || volume.copies[&node].recovery.is_some() {
+        return None;
+    }
+
+    find_global_owner(state, &volume.name, node)
 }
 
 /// Declares that `node` has the data of one slot. The service need not exist yet, and the copies of

@@ -20,7 +20,8 @@
 //! `departures` advises on a copy that its slot has left, and `wait_advice` on one that it awaits.
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
-//! nodes. `lasting_data` says whether a service has any data.
+//! nodes. `lasting_data` says whether a service has any data. `global_copies` finds the data that
+//! belongs to a node, and not to a slot.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
@@ -43,6 +44,7 @@ pub(crate) mod conditions;
 mod contents;
 pub mod departures;
 mod first_start;
+pub mod global_copies;
 pub mod image_volumes;
 mod lasting_data;
 pub mod members;

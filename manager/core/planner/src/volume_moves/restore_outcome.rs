@@ -14,6 +14,7 @@ use swarm_data::{
     backups::follow_data,
     volumes::{
         commands::transfer_slots,
+        global_copies::list_global_tasks,
         records::VolumeRecords,
         replaced_copies::{record_replacement, record_set_aside, require_not_older},
     },
@@ -144,8 +145,11 @@ fn record_replaced_copies(
     taken_at: Timestamp,
     now: Timestamp,
 ) {
-    // The data of a global service has no record yet.
-    if group.home == target.id() {
+    // The data of a global service has no record yet. In a restored swarm its task has waited, and
+    // has written nothing.
+    let was_awaited = group.copy(&volume.name).is_some_and(|copy| copy.recovery.is_some());
+    let has_global_task = !list_global_tasks(group.state, &volume.name, target.id()).is_empty();
+    if group.home == target.id() || (has_global_task && !was_awaited) {
         let present = volume.copies.entry(target.id());
         present.or_insert_with(|| VolumeCopy::new(target, CopyState::InUse, now));
     }

@@ -17,6 +17,7 @@ use crate::scheduler::volumes::TargetCheck;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_data::volumes::{
     commands::{VolumeError, idle_volume},
+    global_copies::list_global_tasks,
     members::MemberVolume,
     missing_data::{backup_locations, backup_of},
     mounts::slot_mounts,
@@ -27,7 +28,7 @@ use swarm_state::{
     BackupSource, Change, CopyState, DataLocation, MemberRestore, Node, Requester, RestoreKind,
     RestorePart, State, Task, VolumeMove, VolumeRestore,
 };
-use swarm_types::{IdSource, NodeId, NodeState, Timestamp, claims::is_bind_path};
+use swarm_types::{IdSource, NodeId, NodeState, TaskState, Timestamp, claims::is_bind_path};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RestoreRequest<'a> {
@@ -426,6 +427,9 @@ impl TargetChoice<'_> {
         if let Some(volume) = self.volumes.iter().find(is_occupied) {
             return Err(VolumeError::Occupied { volume: volume.clone(), node });
         }
+        if self.kind == RestoreKind::Replace {
+            self.require_no_global_copy(target)?;
+        }
 
         let runs_there = |model: &Task| {
             state.tasks_of_node(target.id()).any(|task| {
@@ -444,6 +448,33 @@ impl TargetChoice<'_> {
             }
             other => other,
         })
+    }
+
+    /// The data of a global service goes only to a host that has taken the name of its node, or to
+    /// one whose task has yet to start. Any other node has data of its own under that name.
+    fn require_no_global_copy(&self, target: &Node) -> Result<(), VolumeError> {
+        let state = self.group.state;
+        let node = state.hostname(target.id());
+
+        for name in self.volumes {
+            let users = self.group.users(name);
+            let Some(user) = users.first() else { continue };
+            let is_global = users.iter().all(|user| user.number == 0);
+
+            let saved = self.group.backup(name).and_then(BackupSource::location);
+            let is_same_host = saved.is_some_and(|location| location.hostname == node);
+            let has_started = list_global_tasks(state, name, target.id()).iter().any(|task| {
+                task.running_since.is_some()
+                    || matches!(task.status.state, TaskState::Running | TaskState::Complete)
+            });
+
+            if is_global && has_started && !is_same_host {
+                let service = user.service.current.spec.name.clone();
+                return Err(VolumeError::GlobalCopy { volume: name.clone(), service, node });
+            }
+        }
+
+        Ok(())
     }
 }
 

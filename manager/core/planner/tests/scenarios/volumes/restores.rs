@@ -1,6 +1,7 @@
 //! Tests that a restore deletes nothing, and that no task of a restored cluster starts without its
 //! data.
 
+mod global_copies;
 mod lost_files;
 mod newer_copies;
 mod progress;

@@ -1,0 +1,77 @@
+//! Tests that the copy of a global service on one node replaces that of no other node.
+
+use super::*;
+
+fn agents() -> World {
+    saved(World::with_nodes(2).global_with("agent", mount("data")))
+}
+
+fn from(node: &str) -> RestoreRequest<'_> {
+    RestoreRequest { from: node, ..of("data") }
+}
+
+/// Gives the copy on the node a record.
+fn restore_in_place(world: &mut World, node: &str) {
+    assert_eq!(restore(world, from(node), ""), format!("data@{node}#1 to {node}"));
+    complete(world);
+}
+
+#[test]
+fn the_backup_of_a_dead_node_replaces_no_files_of_another_global_task() {
+    let mut world = agents();
+    world.down("n2");
+    world.settle();
+
+    let refusals = ["", "n1"].map(|target| restore(&mut world, from("n2"), target));
+    let beside = restore(&mut world, RestoreRequest { beside: Some("old"), ..from("n2") }, "");
+
+    for refusal in refusals {
+        assert!(refusal.starts_with("node n1 has its own volume data"), "{refusal}");
+    }
+    assert_eq!(beside, "data@n2#1 to n1");
+}
+
+#[test]
+fn a_host_with_the_former_name_gets_the_backup_and_keeps_its_files_as_a_newer_copy() {
+    let mut world = agents();
+    world.down("n2");
+    let successor = world.add_node("n3");
+    world.edit_node("n3", |node| node.api.description.hostname = "n2".into());
+    world.settle();
+
+    assert_eq!(restore(&mut world, from("n2"), ""), "data@n2#1 to n2");
+    complete(&mut world);
+
+    let set_aside = world.state.volumes().iter().find(|volume| volume.name != "data");
+    assert!(set_aside.expect("the former files have a record").copies[&successor].is_newer());
+}
+
+#[test]
+fn an_adoption_leaves_the_other_copies_of_a_global_service_current() {
+    let mut world = agents();
+    restore_in_place(&mut world, "n1");
+
+    let named = adopt_volume(&world.state, "data", world.node("n2"), "n1", world.now);
+    let changes = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+
+    assert_eq!(named.unwrap_err(), VolumeError::GlobalUser("agent".into()));
+    let record = world.state.volumes().named("data").unwrap();
+    let states = ["n1", "n2"].map(|node| record.state_on(world.node_id(node)));
+    assert_eq!(states, [Some(CopyState::InUse); 2]);
+}
+
+#[test]
+fn a_kept_copy_that_a_global_task_writes_gets_a_backup() {
+    let mut world = agents();
+    restore_in_place(&mut world, "n1");
+    assert_eq!(location(&mut world, "agent.n1"), "n1");
+    let node = world.node_id("n1");
+
+    let mut record = swarm_state::Volume::clone(world.state.volumes().named("data").unwrap());
+    record.copies.get_mut(&node).unwrap().state = CopyState::Kept;
+    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
+
+    let covered = Coverage::of(&world.state).covered;
+    assert!(covered.iter().any(|data| data.location.name == "data" && data.location.node == node));
+}
