@@ -137,6 +137,7 @@ fn settle_binding(
         && task.node_id.is_none()
         && let Some((node, volume)) = pass.volumes.find_unsettled_copy(task)
         && request.check(node, pass.loads).is_err()
+        && will_fit_anywhere(pass, request, task)
     {
         let host = pass.state.hostname(node);
         return Binding::Blocked(VolumeObstacle::Predecessor { volume, host });
@@ -160,6 +161,17 @@ fn settle_binding(
     }
 
     binding
+}
+
+/// Whether the stop of its predecessor can get the task a node. A task that reserves more memory
+/// than any node has must report that, because the predecessor keeps running.
+fn will_fit_anywhere(
+    pass: &mut PlanningPass<'_>,
+    request: &PlacementRequest<'_>,
+    task: &Task,
+) -> bool {
+    let state = pass.state;
+    state.nodes().any(|node| will_fit(pass, request, task, node.id()))
 }
 
 /// Whether the task fits on the node only after the stop of its predecessor, as in each update with

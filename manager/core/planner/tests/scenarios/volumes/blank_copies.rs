@@ -169,6 +169,18 @@ fn start_first_leaves_a_blank_copy_only_if_the_stop_has_written_nothing() {
 }
 
 #[test]
+fn a_successor_that_fits_nowhere_does_not_blame_the_task_on_a_blank_copy() {
+    let mut world = overlapping_server(|_| {});
+
+    world.update("db", reserve_memory(900 * GIB));
+    world.settle_for(10);
+
+    let reason = location(&mut world, "db.1");
+    assert_eq!(reason, "no suitable node (insufficient resources on 2 nodes)");
+    assert_eq!(world.running("db"), 1);
+}
+
+#[test]
 fn a_drain_learns_that_the_node_has_not_reported_on_a_copy() {
     let list_unchecked = |world: &World| {
         let services = world.state.services().map(|service| &**service);
