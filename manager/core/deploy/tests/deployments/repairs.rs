@@ -157,6 +157,20 @@ fn a_failed_rollback_is_advised_again_only_once_its_target_works() {
 }
 
 #[test]
+fn a_failed_rollback_explains_the_choice_of_a_revision_and_names_no_left_one() {
+    let mut world = with_decayed_image(&["web=bad", "web=2"]);
+
+    world.roll_back();
+    assert!(world.finish().starts_with("failed"));
+    world.run_for(30);
+
+    let problems = world.problems(&world.view());
+    let problem = problems.iter().find(|problem| problem.check == "deployment").expect("a problem");
+    assert!(problem.advice.contains("`swarm stack rollback --to N shop`"), "{problem:?}");
+    assert_eq!(commands(&world), ["swarm stack deploy -c FILE shop"]);
+}
+
+#[test]
 fn a_paused_rollback_of_a_service_is_advised_only_once_it_can_resume() {
     let mut world = with_decayed_image(&["web=bad", "web=2"]);
 

@@ -37,10 +37,14 @@ impl RollbackOffer {
                 let command = format!("swarm stack rollback --to {number} {}", quote(name));
                 Self::of_revision(name, number, command)
             }
+            // Only the operator knows whether a revision that a rollback has left is safe.
             None => Self {
-                advice:
-                    "The target of the rollback does not work, so the stack needs another file."
-                        .to_owned(),
+                advice: format!(
+                    "The target of the rollback does not work, so the stack needs another file. \
+                     If you know that a revision in `swarm stack history {stack}` works, \
+                     `swarm stack rollback --to N {stack}` restores it.",
+                    stack = quote(name)
+                ),
                 remedy: Remedy::edit_stack(name),
             },
         })
