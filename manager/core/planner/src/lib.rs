@@ -91,6 +91,7 @@ pub mod canary;
 pub mod changed_routers;
 pub mod commands;
 pub mod cron;
+pub mod data_pause;
 pub mod failure_policy;
 pub mod payloads;
 pub mod pending_rollbacks;

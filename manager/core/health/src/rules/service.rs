@@ -14,7 +14,7 @@ use crate::{
 };
 use std::time::Duration;
 use swarm_data::volumes::volume_uses;
-use swarm_planner::failure_policy::{PAUSE_FOR_DATA, pauses_for_data};
+use swarm_planner::data_pause::explain_data_pause;
 use swarm_specs::predicates::{ended_by_itself, is_unschedulable, last_end};
 use swarm_state::{Service, State, Task};
 use swarm_types::{
@@ -58,8 +58,10 @@ pub(super) fn check_tasks(inputs: &Observations<'_>, service: &Service) -> Optio
 /// The action may be a rollback, so the operator must learn why the cluster has not dared it. The
 /// message of the update says that too.
 fn explain_pause(state: &State, service: &Service, cause: String) -> String {
-    if service.is_paused() && pauses_for_data(state, service) {
-        format!("{cause} {}", to_sentence(PAUSE_FOR_DATA))
+    if service.is_paused()
+        && let Some(reason) = explain_data_pause(state, service)
+    {
+        format!("{cause} {}", to_sentence(reason))
     } else {
         cause
     }

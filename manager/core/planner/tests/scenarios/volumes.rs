@@ -6,6 +6,7 @@ mod backups;
 mod blank_copies;
 mod claims;
 mod defaults;
+mod failure_reasons;
 mod first_starts;
 mod gaps;
 mod lost_targets;

@@ -8,7 +8,8 @@ use super::{
 use crate::{
     allocator::endpoints::{drop_taken_ports, endpoint_after},
     autoscale::restore_count,
-    failure_policy::{PAUSE_FOR_DATA, failure_action, named_failure_action, pauses_for_data},
+    data_pause::explain_data_pause,
+    failure_policy::{failure_action, named_failure_action},
     orchestrator::{
         causes::outdated::remaining_work,
         eligibility::is_excluded,
@@ -181,7 +182,7 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &Failur
     let state = pass.planning.state;
     let FailureReason { task: failed_task, text: reason } = reason;
     let action = failure_action(state, &pass.service());
-    let protects_data = pauses_for_data(state, &pass.service());
+    let data_obstacle = explain_data_pause(state, &pass.service());
 
     pass.edit_service(|service| {
         service.rollout = None;
@@ -189,10 +190,8 @@ pub(super) fn pause_or_roll_back(pass: &mut ServicePass<'_, '_>, reason: &Failur
         let should_roll_back = action == FailureAction::Rollback && !rolling_back;
         let obstacle = if should_roll_back {
             rollback_obstacle(state, admission, service)
-        } else if protects_data {
-            Some(PAUSE_FOR_DATA.to_owned())
         } else {
-            None
+            data_obstacle.map(str::to_owned)
         };
         let previous =
             if should_roll_back && obstacle.is_none() { service.previous.take() } else { None };
