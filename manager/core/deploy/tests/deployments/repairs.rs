@@ -102,6 +102,15 @@ fn a_completed_rollback_keeps_its_cause() {
 }
 
 #[test]
+fn a_timeout_names_the_health_check_that_has_not_passed() {
+    let mut world = World::deployed("web=1");
+
+    let verdict = world.deploy("web=stuck");
+
+    assert!(verdict.contains("it is starting: its health check has not passed"), "{verdict}");
+}
+
+#[test]
 fn a_pause_for_data_says_why_nothing_rolls_back() {
     for (words, is_for_data) in [("data", true), ("data pauses", false), ("pauses", false)] {
         let mut world = World::deployed(&format!("db=1 {words}"));

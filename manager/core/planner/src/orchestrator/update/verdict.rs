@@ -25,7 +25,9 @@ use swarm_specs::{
     predicates::{has_interruptible_start, is_created_by_update, is_desired, last_end},
 };
 use swarm_state::{Rollout, Service, State, StoredSpec, Task, UNHEALTHY_GRACE};
-use swarm_types::{FailureAction, TaskId, Timestamp, UpdateState, UpdateStatus, Version};
+use swarm_types::{
+    FailureAction, TaskId, TaskState, Timestamp, UpdateState, UpdateStatus, Version,
+};
 
 /// Why an update pauses or rolls back.
 #[derive(Clone)]
@@ -110,10 +112,10 @@ fn is_early(ended: &Task, settings: UpdateSettings, leader_since: Timestamp) -> 
 
 /// The text up to the colon is Docker's.
 pub(super) fn early_exit_reason(task: &Task) -> FailureReason {
-    let cause = if task.status.err.is_empty() {
-        format!("it is {}", task.status.state)
-    } else {
-        task.status.err.clone()
+    let cause = match (task.status.state, task.status.err.as_str()) {
+        (TaskState::Complete, "") => "it exited with code 0".to_owned(),
+        (state, "") => format!("it is {state}"),
+        (_, error) => error.to_owned(),
     };
     let text = format!("due to failure or early termination of task {}: {cause}", task.id);
     FailureReason::of_task(task, text)
@@ -146,7 +148,14 @@ pub(super) fn overdue_reason(
         return FailureReason::without_task(format!("after a wait of {limit}, because {reason}"));
     }
 
-    let detail = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
+    let status = &task.status;
+    let has_process = status.container_status.as_ref().is_some_and(|container| container.pid != 0);
+    let detail = match (status.state, status.err.as_str()) {
+        // Only its health check keeps a task with a process in this state.
+        (TaskState::Starting, "") if has_process => "its health check has not passed",
+        (_, "") => status.message.as_str(),
+        (_, error) => error,
+    };
     let text = format!(
         "because task {} did not run within {limit}; it is {}: {detail}",
         task.id,
