@@ -6,7 +6,7 @@ use swarm_specs::{
     defaults::{insert_defaults, normalized},
     predicates::{is_desired, last_end},
     service_status::{job_size, service_status},
-    spec_diff::is_up_to_date,
+    spec_diff::{has_current_spec, is_up_to_date},
 };
 use swarm_state::{RevisionOrigin, Service, ServiceRevision, State, StoredSpec};
 use swarm_types::{
@@ -60,6 +60,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         _ if postpones_rotation => Outcome::Superseded,
         _ if is_rollback => Outcome::RolledBack,
         Outcome::Failed => Outcome::Failed,
+        _ if awaits_first_port(state, old) => Outcome::Failed,
         _ => Outcome::Superseded,
     };
     service.revision = RevisionOrigin {
@@ -169,6 +170,10 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
         Some(UpdateState::Completed | UpdateState::RollbackCompleted) | None => {}
     }
 
+    if awaits_first_port(state, service) {
+        return Outcome::Deploying;
+    }
+
     let status = service_status(state, service);
     let tasks = || state.tasks_of_service(service.id);
     let has_succeeded = match (&service.current.spec.mode.replicated_job, service.job) {
@@ -198,4 +203,16 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
     } else {
         Outcome::Deploying
     }
+}
+
+/// Whether no update judges the spec, a task of it waits for a port, and none has ever been ready.
+/// For example, a new service publishes the port 80 of a program that listens on 81.
+fn awaits_first_port(state: &State, service: &Service) -> bool {
+    if service.update.is_some() {
+        return false;
+    }
+
+    let tasks = || state.tasks_of_service(service.id).filter(|task| has_current_spec(state, task));
+    tasks().any(|task| is_desired(task) && task.awaits_port())
+        && tasks().all(|task| task.first_available_at().is_none())
 }

@@ -67,6 +67,24 @@ fn a_broken_update_ends_with_the_former_spec_serving() {
 }
 
 #[test]
+fn a_broken_update_returns_to_a_first_spec_only_if_that_has_listened() {
+    for (first, phase, images) in [
+        ("web=deaf", ServicePhase::Failed, "web=bad"),
+        ("web=late", ServicePhase::RolledBack, "web=late"),
+    ] {
+        let mut world = World::new();
+        world.update(first);
+        world.run_for(100);
+
+        world.update("web=bad");
+        let progress = world.await_verdict("web");
+
+        assert_eq!(progress.phase, phase, "{first}: {progress:?}");
+        assert_eq!(world.images(), images, "{first}");
+    }
+}
+
+#[test]
 fn an_update_does_not_pass_a_task_that_does_not_listen() {
     let mut world = World::deployed("web=1 x3");
 
