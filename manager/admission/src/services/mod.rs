@@ -485,6 +485,14 @@ impl StatefulSteps for UpdateService {
         }
 
         track_writers(state, &mut changes, self.connection);
+
+        // The plan of a stack checks its services, and its steps must not fail halfway.
+        if self.step.is_none() && service.current.spec.mode.global.is_some() {
+            let after = state.preview_changes(changes.clone());
+            swarm_deploy::check_global_keeps_node(state, &after, service.id)
+                .map_err(ApiError::failed_precondition)?;
+        }
+
         let warning = if self.step.is_none() {
             add_data_warnings(warning, state, service.id, &changes)
         } else {

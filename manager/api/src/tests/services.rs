@@ -195,6 +195,37 @@ async fn of_many_updates_of_one_version_one_is_accepted() {
 }
 
 #[tokio::test]
+async fn an_update_takes_the_last_node_of_a_global_service_only_on_purpose() {
+    let global = |constraint: &str| {
+        let body = with(spec("agent"), "/Mode", json!({"Global": {}}));
+        with(body, "/TaskTemplate/Placement/Constraints", json!([constraint]))
+    };
+
+    for (old, new, is_refused) in [
+        ("node.role==manager", "node.hostname==typo", true),
+        ("node.role==manager", "node.hostname!=typo", false),
+        ("node.role==manager", "node.id == none", false),
+        ("node.role==manager", "node.id==adopted", false),
+        ("node.hostname==typo", "node.hostname==other", false),
+    ] {
+        let world = World::new();
+        let (_, created) = world.post("/services/create", &global(old)).await;
+        let id: ServiceId = created["ID"].as_str().unwrap().parse().unwrap();
+        let version = world.stored(id).version.index;
+
+        let (status, body) = world.update("agent", version, &global(new)).await;
+
+        if is_refused {
+            assert_eq!(status, StatusCode::BAD_REQUEST, "{new}: {body}");
+            assert!(message(&body).contains("no node satisfies the new placement"), "{body}");
+            assert_eq!(world.stored(id).version.index, version);
+        } else {
+            assert_eq!(status, StatusCode::OK, "{new}: {body}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn services_keep_name_and_mode() {
     let world = World::new();
     let id = world.service("web").await;

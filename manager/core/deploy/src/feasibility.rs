@@ -20,10 +20,13 @@ use swarm_planner::{
 };
 use swarm_specs::SpecConstraints;
 use swarm_state::{Service, State};
-use swarm_types::{NodeId, ServiceId, deploy::Dependency, placement::WITH_LABEL};
+use swarm_types::{NodeId, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
+
+/// The operator pauses a global service with the first, and `swarm adopt` with the second.
+const PAUSE_CONSTRAINTS: [&str; 2] = ["node.id==none", "node.id==adopted"];
 
 /// Why a deployment is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,6 +67,33 @@ pub enum Infeasibility {
     UnchangeableVolume { service: String, volume: String },
 }
 
+/// Refuses a write that takes the last node from a global service, unless it pauses the service on
+/// purpose. All tasks would stop, and no new one could fail and start a rollback.
+pub fn check_global_keeps_node(
+    before: &State,
+    after: &State,
+    id: ServiceId,
+) -> Result<(), Infeasibility> {
+    let (Some(old), Some(new)) = (before.service(id), after.service(id)) else { return Ok(()) };
+
+    // The tasks do not matter: those of a node that is down or drained would never return.
+    let loses_last_node =
+        is_global_without_node(after, new) && !is_global_without_node(before, old);
+    if loses_last_node && !is_paused_on_purpose(&new.current.spec) {
+        return Err(Infeasibility::GlobalWithoutNode { service: name_of(new) });
+    }
+
+    Ok(())
+}
+
+pub(crate) fn is_paused_on_purpose(spec: &ServiceSpec) -> bool {
+    let Some(placement) = &spec.task_template.placement else { return false };
+    placement
+        .constraints
+        .iter()
+        .any(|text| PAUSE_CONSTRAINTS.contains(&text.replace(' ', "").as_str()))
+}
+
 /// The result of a dry run.
 pub struct PlannedStack<'a> {
     pub before: &'a State,
@@ -80,7 +110,7 @@ impl PlannedStack<'_> {
     pub fn find_infeasibilities(&self) -> Vec<Infeasibility> {
         let mut found = self.find_jobs_without_node();
         for (service, _) in &self.services {
-            found.extend(self.find_global_without_node(service));
+            found.extend(check_global_keeps_node(self.before, self.after, service.id).err());
             found.extend(self.find_successor_without_node(service));
             found.extend(self.find_missing_partner(service));
             found.extend(self.find_rival_partners(service));
@@ -135,19 +165,6 @@ impl PlannedStack<'_> {
             // As with Docker, the node may join or get its label while the deployment waits.
             LastingObstacle::NoMatchingNode => false,
         }
-    }
-
-    /// The deployment would stop the service, and then succeed with no task to judge.
-    fn find_global_without_node(&self, service: &Service) -> Option<Infeasibility> {
-        let old = self.before.service(service.id)?;
-
-        // The tasks do not matter: those of a node that is down or drained would never return.
-        let was_paused = is_global_without_node(self.before, old);
-        if was_paused || !is_global_without_node(self.after, service) {
-            return None;
-        }
-
-        Some(Infeasibility::GlobalWithoutNode { service: name_of(service) })
     }
 
     /// For example, the file renames `proxy` to `edge`, and has a typing error in the constraint.

@@ -44,7 +44,7 @@ mod volume_settings;
 
 pub use deployment::*;
 pub use diff::{as_added, diff_services, with_network_names};
-pub use feasibility::{Infeasibility, PlannedStack};
+pub use feasibility::{Infeasibility, PlannedStack, check_global_keeps_node};
 pub use history::{
     RevisionError, capture_revision, delete_stack, diff_payloads, diff_revisions, is_deployed,
     plan_rollback, repository_of, stack_history, stack_source,
