@@ -1,6 +1,7 @@
 //! Finds the routes and the nodes of the proxy.
 
 use std::collections::BTreeSet;
+use swarm_planner::allocator::moved_entry_points::{EntryPointMove, list_route_moves};
 use swarm_routing::{ManagerPorts, RouteSet, StackBoundaries};
 use swarm_specs::Constraint;
 use swarm_state::{Event, Node, Object, State};
@@ -9,23 +10,30 @@ use swarm_types::{Labels, NodeState, ProxySpec, ServiceId, ServiceSpec, access::
 /// Tells by its labels whether messages may name an object.
 pub(crate) type Visibility<'a> = &'a dyn Fn(&Labels) -> bool;
 
-/// Returns no routes while the proxy is off. The older service wins a conflict.
+/// Returns no routes while the proxy is off. The older service wins a conflict, unless a deployment
+/// has yet to move the route to it.
 pub fn compile_routes(state: &State) -> RouteSet {
     compile_routes_for(state, &|_| true)
 }
 
-/// Returns the routes as they will be once the deployments have pruned their services, or `None` if
-/// that changes none. A renamed service gets its route only then, and must listen for it before.
+/// Returns the routes as they will be once the deployments have pruned their services and moved
+/// their routes, or `None` if that changes none. A service gets such a route only then, and must
+/// listen for it before.
 #[must_use]
 pub fn compile_routes_after_prunes(state: &State) -> Option<RouteSet> {
     let baselines = state.stacks().iter().flat_map(|stack| stack.deployment.prune.values());
-    let pruned: BTreeSet<ServiceId> = baselines
+    let mut yielding: BTreeSet<ServiceId> = baselines
         .filter_map(|baseline| state.service(baseline.id))
         .filter(|service| swarm_routing::has_routing_labels(&service.current.spec.labels))
         .map(|service| service.id)
         .collect();
+    yielding.extend(list_moves(state).iter().map(|moved| moved.giver.id));
 
-    if pruned.is_empty() { None } else { Some(compile_without(state, &pruned, &|_| true)) }
+    if yielding.is_empty() { None } else { Some(compile_without(state, &yielding, &|_| true)) }
+}
+
+fn list_moves(state: &State) -> Vec<EntryPointMove<'_>> {
+    state.stacks().iter().flat_map(|stack| list_route_moves(state, stack)).collect()
 }
 
 pub(crate) fn compile_routes_for(state: &State, shows: Visibility<'_>) -> RouteSet {
@@ -41,7 +49,11 @@ fn compile_without(
 
     let mut services: Vec<_> =
         state.services().filter(|service| !ignored.contains(&service.id)).collect();
-    services.sort_by_key(|service| (service.created_at, service.id));
+    let receivers: BTreeSet<&str> = list_moves(state).iter().map(|moved| moved.receiver).collect();
+    services.sort_by_key(|service| {
+        (receivers.contains(service.current.spec.name.as_str()), service.created_at, service.id)
+    });
+
     let specs: Vec<_> =
         services.iter().map(|service| (service.id, &*service.current.spec)).collect();
     compile_specs(state, &specs, proxy, shows)

@@ -46,7 +46,7 @@ pub(crate) struct ProxyTable {
     pub(super) ports: RoutedPorts,
 }
 
-/// The ports of each service to which a route leads, or will lead after a prune.
+/// The ports of each service to which a route leads, or will lead after a deployment.
 pub(crate) type RoutedPorts = Arc<BTreeMap<ServiceId, BTreeSet<u16>>>;
 
 /// Returns the services whose routed ports differ.
@@ -72,7 +72,7 @@ impl ProxyTable {
         let changes_routes = table.web_ui != self.web_ui
             || *self.config.spec != *spec
             || events.iter().any(|event| {
-                changes_template(event) || changes_restriction(event) || changes_prune(event)
+                changes_template(event) || changes_restriction(event) || changes_deployment(event)
             });
         if changes_routes {
             table.config.spec = Arc::new(spec.clone());
@@ -266,14 +266,17 @@ fn changes_template(event: &Event) -> bool {
     template(&event.old) != template(&event.new)
 }
 
-fn changes_prune(event: &Event) -> bool {
-    let list_pruned = |object: &Option<Object>| match object {
+/// A deployment decides which routes pass to another service, by a prune or by a move.
+fn changes_deployment(event: &Event) -> bool {
+    let summarize = |object: &Option<Object>| match object {
         Some(Object::Stack(stack)) => {
-            Vec::from_iter(stack.deployment.prune.values().map(|pruned| pruned.id))
+            let deployment = &stack.deployment;
+            let pruned = Vec::from_iter(deployment.prune.values().map(|pruned| pruned.id));
+            Some((deployment.target, deployment.outcome, pruned))
         }
-        _ => Vec::new(),
+        _ => None,
     };
-    list_pruned(&event.old) != list_pruned(&event.new)
+    summarize(&event.old) != summarize(&event.new)
 }
 
 /// Gives `map` the entries of `desired`, and leaves the equal ones shared with its clones.

@@ -1,9 +1,9 @@
 //! Stages the services of a stack.
 //!
 //! A published port has one holder, so the service that loses it is staged first. If its own step
-//! comes later, it loses only the port now. A pruned service keeps its ports until its removal, and
-//! the claimant waits for them. A route may have two claimants for a while, and the older service
-//! serves it.
+//! comes later, it keeps an ingress port until then, and loses a port in host mode now. A pruned
+//! service keeps its ports until its removal. The claimant waits for a port that is kept. A route
+//! may have two claimants for a while.
 
 use super::Staging;
 use crate::{
@@ -23,6 +23,7 @@ use swarm_planner::{
     allocator::{
         awaited_ports::{find_awaited_port, without_claimed_ports},
         leave_taken_ports,
+        moved_entry_points::list_port_moves,
     },
     commands::update_service,
     cron::runs_on_update,
@@ -229,7 +230,7 @@ impl Staging<'_> {
         yielding: Yielding<'_>,
     ) -> ApiResult<WritePlan<(ServiceId, Option<String>)>> {
         let mut released = BTreeSet::new();
-        // Admission sees the pruned services without the ports, and the batch leaves them alone.
+        // Admission assumes that the kept ports are free, and the batch leaves their holders alone.
         let mut assumed = Vec::new();
         loop {
             let mut view = self.view.clone();
@@ -251,7 +252,9 @@ impl Staging<'_> {
                     if yielding.all.contains(&conflict.id) && released.insert(conflict.id) =>
                 {
                     let release = plan_release(self.state(), conflict.id, spec);
-                    if yielding.pruned.contains(&conflict.id) {
+                    if yielding.pruned.contains(&conflict.id)
+                        || self.keeps_port_for(conflict.id, spec, kind)
+                    {
                         assumed.extend(release);
                     } else {
                         self.add(Vec::new(), release)?;
@@ -264,6 +267,19 @@ impl Staging<'_> {
                 }
             }
         }
+    }
+
+    /// Whether `holder` gives its port to `claimant` only with its own step. A service that is
+    /// restored takes its port at once.
+    fn keeps_port_for(&self, holder: ServiceId, claimant: &ServiceSpec, kind: &StackStep) -> bool {
+        if matches!(kind, StackStep::Restore(..)) {
+            return false;
+        }
+
+        let Some(stack) = self.state().stacks().named(&self.stack) else { return false };
+        list_port_moves(self.state(), stack)
+            .iter()
+            .any(|moved| moved.giver.id == holder && moved.receiver == claimant.name)
     }
 }
 

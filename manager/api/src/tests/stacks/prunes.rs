@@ -161,3 +161,44 @@ async fn a_successor_is_judged_by_the_route_that_it_will_get() {
     assert!(future.routes.iter().any(|route| route.service_name == "shop_new"));
     assert!(routes::route_of(&world, "shop_old").is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_stays_keeps_its_ingress_port_until_the_receiver_is_ready() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    deploy_request(&world, &admin, &request_of(&admin, OLD_SITE).await).await;
+    let before = stored(&world, "shop_old");
+    let moved = "services: {old: {image: x}, new: {image: y, ports: ['8080:80']}}";
+
+    time_out(&world, &admin, moved).await;
+
+    assert_eq!(list_publishers(&world), ["shop_old"]);
+    assert_eq!(stored(&world, "shop_old").spec_version, before.spec_version);
+
+    deploy_request(&world, &admin, &request_of(&admin, moved).await).await;
+
+    assert_eq!(list_publishers(&world), ["shop_new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_receiver_is_judged_by_a_route_that_the_giver_still_serves() {
+    let (world, _) = routes::shop_with_proxy().await;
+    let admin = Client::admin(&world);
+    let routed = "{image: x, deploy: {labels: ['swarm.route=shop.test:80']}}";
+    for file in ["services: {api: {image: x}}", "services: {api: {image: x}, web: ROUTED}"] {
+        let request = request_of(&admin, &file.replace("ROUTED", routed)).await;
+        deploy_request(&world, &admin, &request).await;
+    }
+
+    let moved = "services: {api: ROUTED, web: {image: x}}".replace("ROUTED", routed);
+    allowed(admin.post("/swarm/stacks/shop/deploy", &request_of(&admin, &moved).await).await);
+
+    let state = world.store.state();
+    let present = swarm_routes::compile_routes(&state);
+    let future = swarm_routes::compile_routes_after_prunes(&state).unwrap();
+    for (set, expected) in [(present, "shop_web"), (future, "shop_api")] {
+        let open = set.routes.iter().filter(|route| route.closed.is_none());
+        let names = Vec::from_iter(open.map(|route| route.service_name.as_str()));
+        assert!(names.contains(&expected), "{names:?}");
+    }
+}

@@ -3,6 +3,7 @@
 
 mod baseline;
 mod displaced;
+mod givers;
 mod jobs;
 mod judgement;
 mod progress;

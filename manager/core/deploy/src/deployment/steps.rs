@@ -259,6 +259,7 @@ fn may_fail(
 
     view.graph.is_optional(&step.name)
         && !view.successors.replaces_pruned(&step.name)
+        && !view.givers.awaits_receiver(&step.name)
         && list_all_claimants(state, deployment).iter().all(|other| other.name != step.name)
         && !(step.phase == ServicePhase::RolledBack && has_canary())
 }
@@ -340,6 +341,7 @@ fn begin_steps<W: StackWriter>(
             Some(deployed_versions(&before, deployment))
         };
         writer.put_services(&writes, versions.as_ref())?;
+        pass_ports_on(writer, deployment)?;
     }
 
     let after = writer.state().clone();
@@ -493,20 +495,29 @@ fn complete_stack<W: StackWriter>(
     for service in idle.filter_map(|(_, baseline)| state.service(baseline.id)) {
         writer.remove_service(service)?;
     }
-
-    // With the removal in the same batch, the port is never closed.
-    for step in &deployment.steps {
-        let Some(service) = writer.state().service_named(&step.name) else { continue };
-        if let Some(claim) = claim_free_ports(writer.state(), service) {
-            writer.add(Vec::new(), vec![claim])?;
-        }
-    }
+    pass_ports_on(writer, deployment)?;
 
     for (key, version) in deployed_versions(&state, deployment) {
         if let Ok(id) = PayloadId::parse(&key)
             && state.current_payload_version(id) != version
         {
             writer.make_payload_current(id, version)?;
+        }
+    }
+
+    Ok(())
+}
+
+/// Gives the ingress ports that this batch has freed to the services that wait for them, so that no
+/// port is ever closed.
+fn pass_ports_on<W: StackWriter>(
+    writer: &mut W,
+    deployment: &StackDeployment,
+) -> Result<(), W::Error> {
+    for step in &deployment.steps {
+        let Some(service) = writer.state().service_named(&step.name) else { continue };
+        if let Some(claim) = claim_free_ports(writer.state(), service) {
+            writer.add(Vec::new(), vec![claim])?;
         }
     }
 

@@ -151,7 +151,7 @@ impl<'a> Successors<'a> {
     }
 
     /// Returns the partners and the rivals of a service that the revision has.
-    fn list_related(&self, name: &str) -> Vec<&'a str> {
+    pub(super) fn list_related(&self, name: &str) -> Vec<&'a str> {
         let Some(spec) = self.find_spec(name) else { return Vec::new() };
         let Affinity { with, never_with } = Affinity::of(&spec.labels);
 

@@ -3,7 +3,9 @@
 use crate::history::repository_of;
 use swarm_planner::allocator::awaited_ports::is_same_fixed_port;
 use swarm_state::State;
-use swarm_types::{PublishMode, ROUTE_LABEL, ServiceSpec};
+use swarm_types::{ROUTE_LABEL, ServiceSpec};
+
+pub(super) use swarm_planner::allocator::awaited_ports::needs_host_port;
 
 /// Whether `spec` needs the data or a host port of a service that the deployment prunes. The other
 /// services are pruned last.
@@ -14,17 +16,6 @@ pub fn takes_over(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bo
 
 pub(super) fn takes_data(state: &State, spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
     swarm_data::volumes::contested_data(state, spec, holder).is_some()
-}
-
-/// Whether both specs publish one port, and one of them in host mode. An ingress port needs no
-/// early removal, because it moves between running services.
-pub(super) fn needs_host_port(spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
-    spec.claimed_ports().any(|port| {
-        holder.claimed_ports().any(|held| {
-            let modes = [port.publish_mode, held.publish_mode];
-            is_same_fixed_port(&port, &held) && modes.contains(&PublishMode::Host)
-        })
-    })
 }
 
 /// Whether `new` gets the data, a port or the route of `old`.

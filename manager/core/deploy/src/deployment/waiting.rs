@@ -1,6 +1,6 @@
 //! Decides what a service waits for before its step.
 
-use super::successors::Successors;
+use super::{givers::Givers, successors::Successors};
 use crate::{
     history::{revision_of, stack_services},
     order::{DependencyGraph, awaits_completion},
@@ -21,6 +21,7 @@ pub(super) struct DeploymentView<'a> {
     /// The services whose step has begun.
     pub(super) observations: BTreeMap<&'a str, Observation<'a>>,
     pub(super) successors: Successors<'a>,
+    pub(super) givers: Givers<'a>,
     /// The global services that need a node, and match none.
     unmatched: BTreeSet<&'a str>,
     phases: BTreeMap<&'a str, ServicePhase>,
@@ -61,13 +62,15 @@ impl<'a> DeploymentView<'a> {
         }
 
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
+        let graph =
+            DependencyGraph::new(ordered.map(|service| (&*service.spec, &service.depends_on[..])));
+        let givers = Givers::new(state, stack, &graph, &successors);
 
         Self {
-            graph: DependencyGraph::new(
-                ordered.map(|service| (&*service.spec, &service.depends_on[..])),
-            ),
+            graph,
             observations,
             successors,
+            givers,
             unmatched,
             phases: deployment.steps.iter().map(|step| (&*step.name, step.phase)).collect(),
             running_migrations: if deployment.is_rollback {
@@ -104,7 +107,8 @@ impl<'a> DeploymentView<'a> {
             if has_begun(step) {
                 return None;
             }
-            return self.successors.describe_wait(&step.name, &self.graph);
+            let as_successor = self.successors.describe_wait(&step.name, &self.graph);
+            return as_successor.or_else(|| self.givers.describe_wait(&step.name));
         };
 
         let goal = match condition {

@@ -1,8 +1,8 @@
 //! Gives a port or a route back to the service that has yielded it to a failed one, if both stay.
 //!
-//! For example, a file moves port 8080 from `web` to `api`. If `api` crashes and rolls back, no
-//! service publishes the port. The deployment has kept the spec of `web` among its displaced
-//! services, and writes it again.
+//! For example, a file moves port 8080 in host mode from `web` to `api`, so `web` cannot keep it
+//! (`givers.rs`). If `api` crashes and rolls back, no service publishes the port. The deployment has
+//! kept the spec of `web` among its displaced services, and writes it again.
 
 use super::{
     displaced::has_other_author,

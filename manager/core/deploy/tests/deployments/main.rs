@@ -4,6 +4,7 @@ mod canary;
 mod elections;
 mod history;
 mod images;
+mod moves;
 mod order;
 mod project;
 mod repairs;

@@ -11,6 +11,7 @@ use swarm_deploy::*;
 use swarm_health::{ProgressQuery, Selection};
 use swarm_planner::{
     Planner,
+    allocator::leave_taken_ports,
     commands::{new_service, remove_service, update_service_with},
     revisions::record_revision,
     task_reports::record_statuses,
@@ -84,6 +85,7 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                         json!("81")
                 }
                 "routed" => spec["Labels"][ROUTE_LABEL] = json!(format!("{name}.test:80")),
+                "route" => spec["Labels"][ROUTE_LABEL] = json!(service),
                 "via" => spec["Labels"]["traefik.http.routers.a.service"] = json!(service),
                 "outside" => spec["Labels"][STACK_LABEL] = json!("other"),
                 "reloads" => spec["Labels"][RELOAD_LABEL] = json!("HUP"),
@@ -125,6 +127,9 @@ pub(crate) fn parse(file: &str) -> Vec<StackServiceSpec> {
                 "writers" => spec["Labels"][volumes::WRITERS_LABEL] = json!(service),
                 "port" => {
                     spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "host", "PublishedPort": 80, "TargetPort": 80}]})
+                }
+                "ingress" => {
+                    spec["EndpointSpec"] = json!({"Ports": [{"PublishMode": "ingress", "PublishedPort": 8080, "TargetPort": 80}]})
                 }
                 "beside" => spec["Labels"]["swarm.sidecar-of"] = json!(service),
                 "started" | "wanted" => depend(DependencyCondition::Started),
@@ -197,7 +202,7 @@ impl World {
     }
 
     fn put(&mut self, spec: ServiceSpec, versions: PayloadVersions, author: &str) {
-        let changes = match self.state.service_named(&spec.name) {
+        let mut changes = match self.state.service_named(&spec.name) {
             Some(live)
                 if *live.current.spec == spec && live.current.payload_versions == versions =>
             {
@@ -206,6 +211,7 @@ impl World {
             Some(live) => update_service_with(live, spec, versions, self.time.now, &mut self.ids),
             None => new_service(spec, self.time.now, &mut self.ids).1,
         };
+        leave_taken_ports(&self.state, &mut changes);
         self.write_as(author, changes);
     }
 

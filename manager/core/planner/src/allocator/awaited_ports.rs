@@ -2,7 +2,8 @@
 //!
 //! For example, a stack file renames `web` to `front`. Both specs name port 8080, and only the
 //! endpoint of `web` has it. The tasks of `front` run meanwhile, and `front` gets the port when the
-//! deployment prunes `web`. If `front` fails, `web` still serves.
+//! deployment prunes `web`. If `front` fails, `web` still serves. A port also
+//! [moves](super::moved_entry_points) in this way between two services that stay.
 
 use std::sync::Arc;
 use swarm_specs::predicates::is_ingress_port;
@@ -60,6 +61,22 @@ pub fn is_same_fixed_port(one: &PortConfig, other: &PortConfig) -> bool {
         && (one.protocol, one.published_port) == (other.protocol, other.published_port)
 }
 
+/// Whether both specs publish one port, and one of them in host mode. An ingress port needs no
+/// early removal, because it moves between running services.
+#[must_use]
+pub fn needs_host_port(spec: &ServiceSpec, holder: &ServiceSpec) -> bool {
+    spec.claimed_ports().any(|port| {
+        holder.claimed_ports().any(|held| {
+            let modes = [port.publish_mode, held.publish_mode];
+            is_same_fixed_port(&port, &held) && modes.contains(&PublishMode::Host)
+        })
+    })
+}
+
+pub(super) fn names_port(spec: &ServiceSpec, port: &PortConfig) -> bool {
+    spec.claimed_ports().any(|own| is_same_fixed_port(&own, port))
+}
+
 pub(crate) fn lacks_port(service: &Service) -> bool {
     list_lacking_ports(service).next().is_some()
 }
@@ -81,13 +98,32 @@ pub(super) fn is_pruned_for(state: &State, holder: ServiceId, claimant: &Service
     stack.deployment.prune.values().any(|pruned| pruned.id == holder)
 }
 
+/// Whether the last deployment of the stack of `claimant` has both services, and gives the port to
+/// only one of them. The claimant is then the receiver, or a giver whose update has rolled back.
+pub(super) fn is_moved_between(
+    state: &State,
+    holder: ServiceId,
+    claimant: &ServiceSpec,
+    port: &PortConfig,
+) -> bool {
+    let Some(name) = stack_of(&claimant.labels) else { return false };
+    let Some(stack) = state.stacks().named(name) else { return false };
+    let Some(target) = state.stacks().revision(stack.deployment.target) else { return false };
+    let Some(holder) = state.service(holder) else { return false };
+
+    match (target.service(&holder.current.spec.name), target.service(&claimant.name)) {
+        (Some(one), Some(other)) => names_port(&one.spec, port) != names_port(&other.spec, port),
+        _ => false,
+    }
+}
+
 /// Returns the same error as the API does.
 pub(super) fn describe_conflict(state: &State, port: &PortConfig, holder: ServiceId) -> PortInUse {
     let name = state.service(holder).map(|s| s.current.spec.name.clone()).unwrap_or_default();
     PortInUse { port: port.published_port, mode: PublishMode::Ingress, name, id: holder }
 }
 
-fn list_fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
+pub(super) fn list_fixed_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
     ports.filter(|port| is_ingress_port(port) && port.published_port != 0)
 }

@@ -2,11 +2,12 @@
 //!
 //! The API rejects a spec whose published port is taken. A conflict still arises when an automatic
 //! rollback returns to a port that another service has taken since. The new tasks then stay pending
-//! until the port is free. Only the tasks of a [successor](super::awaited_ports) start without it.
+//! until the port is free. Tasks start without it only if a deployment
+//! [passes it on](super::awaited_ports).
 
 use super::{
     addresses::{allocate_addresses, families_of, required_networks},
-    awaited_ports::{describe_conflict, is_pruned_for, list_lacking_ports},
+    awaited_ports::{describe_conflict, is_moved_between, is_pruned_for, list_lacking_ports},
 };
 use crate::planning_pass::PlanningPass;
 use ipnet::IpNet;
@@ -74,6 +75,7 @@ pub(crate) fn allocate_endpoint(pass: &mut PlanningPass<'_>, id: ServiceId) -> R
         let port_key = (port.protocol, port.published_port);
         match pass.state.port_holder(port_key.0, port_key.1).filter(|holder| *holder != id) {
             Some(holder) if is_pruned_for(pass.state, holder, spec) => {}
+            Some(holder) if is_moved_between(pass.state, holder, spec, port) => {}
             Some(holder) => result = Err(describe_conflict(pass.state, port, holder).to_string()),
             None if pass.allocations.ports.insert(port_key) => endpoint.ports.push(port.clone()),
             None => {}

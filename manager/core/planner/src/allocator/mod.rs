@@ -7,6 +7,7 @@ pub(crate) mod addresses;
 pub mod awaited_ports;
 pub(crate) mod endpoints;
 pub(crate) mod lost_holders;
+pub mod moved_entry_points;
 pub(crate) mod networks;
 pub(crate) mod reservations;
 pub(crate) mod slot_addresses;

@@ -1,0 +1,103 @@
+//! Tests an ingress port or a route that moves between two services that stay.
+
+use crate::world::World;
+use swarm_types::{PortProtocol, ROUTE_LABEL, deploy::RollbackScope};
+
+fn deployed(file: &str) -> World {
+    let mut world = World::with_proxy();
+    assert_eq!(world.deploy(file), "succeeded");
+    world
+}
+
+/// Returns the name of the service whose endpoint has the port of the word `ingress`.
+fn find_publisher(world: &World) -> Option<&str> {
+    let holder = world.state.port_holder(PortProtocol::Tcp, 8080)?;
+    Some(world.state.service(holder)?.current.spec.name.as_str())
+}
+
+fn has_route(world: &World, name: &str) -> bool {
+    let service = world.state.service_named(name).expect("the service exists");
+    service.current.spec.labels.contains_key(ROUTE_LABEL)
+}
+
+#[test]
+fn a_port_moves_without_a_gap_when_its_receiver_listens() {
+    for first in ["web=1 ingress; api=1", "web=1 ingress"] {
+        let mut world = deployed(first);
+
+        world.start("web=2; api=late ingress", RollbackScope::Service);
+        world.run_until(|world| find_publisher(world) != Some("web"));
+
+        assert!(world.seconds >= 60, "{first}: after {} s", world.seconds);
+        assert_eq!(find_publisher(&world), Some("api"), "{first}");
+        assert_eq!(world.finish(), "succeeded", "{first}");
+        assert_eq!(world.images(), "api=late web=2", "{first}");
+    }
+}
+
+#[test]
+fn a_giver_keeps_its_route_until_the_receiver_listens() {
+    let mut world = deployed("web=1 route:shop.test:80; api=1");
+
+    world.start("web=2; api=late route:shop.test:81", RollbackScope::Service);
+    world.run_until(|world| !has_route(world, "web"));
+
+    assert!(world.seconds >= 60, "after {} s", world.seconds);
+    assert_eq!(world.finish(), "succeeded");
+}
+
+#[test]
+fn a_giver_stays_untouched_if_its_receiver_fails() {
+    for file in
+        ["web=2; api=bad ingress", "web=2; api=deaf ingress", "web=2 wanted:api; api=bad ingress"]
+    {
+        let mut world = deployed("web=1 ingress; api=1");
+        let version = world.state.service_named("web").expect("it exists").spec_version;
+
+        let verdict = world.deploy(file);
+
+        let web = world.state.service_named("web").expect("it exists");
+        assert!(verdict.starts_with("failed"), "{file}: {verdict}");
+        assert_eq!(web.spec_version, version, "{file}");
+        assert_eq!(find_publisher(&world), Some("web"), "{file}");
+    }
+}
+
+#[test]
+fn a_giver_that_rolls_back_runs_without_the_port() {
+    let mut world = deployed("web=1 ingress; api=1");
+
+    let verdict = world.deploy("web=bad; api=2 ingress");
+    world.run_for(60);
+
+    assert!(verdict.starts_with("failed service web"), "{verdict}");
+    assert_eq!((find_publisher(&world), world.running("web")), (Some("api"), vec!["1"]));
+}
+
+#[test]
+fn no_dependency_between_the_two_services_blocks_a_move() {
+    for file in [
+        "web=2; api=2 ingress healthy:web",
+        "web=2 healthy:api; api=2 ingress",
+        "web=2; db=2 started:web; api=2 ingress started:db",
+    ] {
+        let mut world = deployed("web=1 ingress; api=1");
+
+        let verdict = world.deploy(file);
+
+        assert_eq!(verdict, "succeeded", "{file}");
+        assert_eq!(find_publisher(&world), Some("api"), "{file}");
+    }
+}
+
+#[test]
+fn two_services_swap_their_routes() {
+    for dependency in ["", "healthy:a"] {
+        let mut world = deployed("a=1 route:a.test:80; b=1 route:b.test:80");
+
+        let verdict =
+            world.deploy(&format!("a=2 route:b.test:80; b=2 route:a.test:80 {dependency}"));
+
+        assert_eq!(verdict, "succeeded", "{dependency}");
+    }
+}

@@ -1,0 +1,112 @@
+//! Finds the ingress ports and the routes that a deployment moves between two services that stay.
+//!
+//! For example, a file moves port 8080 from `web`, the *giver*, to `api`, the *receiver*. The
+//! deployment writes `api` first. Both specs then name the port, and `web` serves it until its own
+//! step.
+
+use super::awaited_ports::{list_fixed_ports, names_port, needs_host_port};
+use std::collections::BTreeSet;
+use swarm_state::{Service, Stack, StackRevision, State};
+use swarm_types::{
+    ROUTE_LABEL, ServiceSpec,
+    deploy::{Outcome, ServicePhase},
+};
+
+#[derive(Clone, Copy)]
+pub struct EntryPointMove<'a> {
+    pub giver: &'a Service,
+    /// The name of a service that may not exist yet.
+    pub receiver: &'a str,
+}
+
+/// Returns the moves of ingress ports whose giver has yet to take its step. A giver keeps none for
+/// a receiver that also needs its port in host mode.
+#[must_use]
+pub fn list_port_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMove<'a>> {
+    let Some(target) = find_unreached_target(state, stack) else { return Vec::new() };
+
+    let mut moves = Vec::new();
+    for step in stack.deployment.steps.iter().filter(|step| step.phase == ServicePhase::Waiting) {
+        let Some(giver) = state.service_named(&step.name) else { continue };
+        let Some(kept) = target.service(&step.name) else { continue };
+        let old = &*giver.current.spec;
+
+        let lost = Vec::from_iter(list_fixed_ports(old).filter(|port| {
+            let holder = state.port_holder(port.protocol, port.published_port);
+            holder == Some(giver.id) && !names_port(&kept.spec, port)
+        }));
+        if lost.is_empty() || old.mode.is_job() {
+            continue;
+        }
+
+        for new in list_servers(target) {
+            if lost.iter().any(|port| names_port(new, port)) && !needs_host_port(new, old) {
+                moves.push(EntryPointMove { giver, receiver: &new.name });
+            }
+        }
+    }
+    moves
+}
+
+/// Returns the moves of routes that their giver still has, also after the deployment has failed.
+#[must_use]
+pub fn list_route_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMove<'a>> {
+    let Some(target) = find_unreached_target(state, stack) else { return Vec::new() };
+    let succeeded = stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded);
+    let last_success = succeeded.and_then(|entry| state.stacks().revision(entry.id));
+
+    let mut moves = Vec::new();
+    for kept in list_servers(target) {
+        let Some(giver) = state.service_named(&kept.name) else { continue };
+        let mut lost = list_addresses(&giver.current.spec);
+        let remaining = list_addresses(kept);
+        lost.retain(|address| !remaining.contains(address));
+        if lost.is_empty() {
+            continue;
+        }
+
+        for new in list_servers(target) {
+            // A file that undoes a failed move must not pass the route to the failed service.
+            let mut gained = list_addresses(new);
+            if let Some(former) = last_success.and_then(|revision| revision.service(&new.name)) {
+                let served = list_addresses(&former.spec);
+                gained.retain(|address| !served.contains(address));
+            }
+
+            if !gained.is_disjoint(&lost) {
+                moves.push(EntryPointMove { giver, receiver: &new.name });
+            }
+        }
+    }
+    moves
+}
+
+/// Returns `None` for a rollback, which writes all its services at once.
+fn find_unreached_target<'a>(state: &'a State, stack: &Stack) -> Option<&'a StackRevision> {
+    let deployment = &stack.deployment;
+    if deployment.is_rollback || deployment.outcome == Outcome::Succeeded {
+        return None;
+    }
+
+    Some(&**state.stacks().revision(deployment.target)?)
+}
+
+/// Returns the specs that are no jobs.
+fn list_servers(revision: &StackRevision) -> impl Iterator<Item = &ServiceSpec> {
+    revision.services.iter().map(|service| &*service.spec).filter(|spec| !spec.mode.is_job())
+}
+
+/// Returns the `HOST[/PATH]` of each route, because the receiver may listen on another port.
+fn list_addresses(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let Some(routes) = spec.labels.get(ROUTE_LABEL) else { return BTreeSet::new() };
+
+    let mut addresses = BTreeSet::new();
+    for route in routes.split(',').map(str::trim) {
+        let address = match route.rsplit_once(':') {
+            Some((address, port)) if port.parse::<u16>().is_ok() => address,
+            _ => route,
+        };
+        addresses.insert(address);
+    }
+    addresses
+}
