@@ -14,6 +14,7 @@
 
 use super::{
     commands::{VolumeError, find_replaced_copies},
+    global_copies::find_global_owner,
     mounts::slot_mounts,
     records::{COPIES_MAX, VolumeRecords},
 };
@@ -529,10 +530,14 @@ fn advise_settlement(state: &State, volume: &Volume, node: NodeId) -> String {
 
     let needs_force = needs_consent(volume, copy) || has_found_rival(volume, Some(copy));
     let force = if needs_force { " --force" } else { "" };
-    format!(
-        "{save}, and then {give_up}; or scale its services to 0, \
-         and return to this copy with `swarm volume adopt{force} {name} {host}`"
-    )
+    let adopt = format!("return to this copy with `swarm volume adopt{force} {name} {host}`");
+
+    // A global service cannot be scaled, and its other nodes keep their copies.
+    if find_global_owner(state, name, node).is_some() {
+        return format!("{save}, and then {give_up}; or {adopt}");
+    }
+
+    format!("{save}, and then {give_up}; or scale its services to 0, and {adopt}")
 }
 
 /// Returns a warning unless the managers can stop the tasks of the node, whose name is `host`.

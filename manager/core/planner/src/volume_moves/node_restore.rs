@@ -124,6 +124,10 @@ fn add_restores(
 
         match omission {
             Omission::Unused => {}
+            Omission::Global => plan.omissions.push(format!(
+                "{name} is left out, because each node has its own for a global service: \
+                 `swarm volume restore --from {host} --as NEW_VOLUME {name}` gets its files"
+            )),
             Omission::NotMissed => plan.omissions.push(format!(
                 "{name} is left out, because no task misses it: {restore} brings it back"
             )),
@@ -184,7 +188,9 @@ fn describe_running(state: &State, moving: &VolumeMove) -> StartedVolumeMove {
 enum Omission {
     /// It has neither a user nor a backup.
     Unused,
-    /// Its service is global, or accepts the loss. A restore would replace the data of another node.
+    /// Each node has its own data of a global service.
+    Global,
+    /// Its service accepts the loss. A restore would replace the data of another node.
     NotMissed,
     NoBackup,
     /// No restore writes the volume of a plugin.
@@ -204,7 +210,7 @@ fn list_restored_data(group: RestoreGroup<'_>, name: &str) -> Result<Vec<String>
 
     let is_global = !users.is_empty() && users.iter().all(|user| user.number == 0);
     if is_global {
-        return Err(Omission::NotMissed);
+        return Err(Omission::Global);
     }
 
     if group.readable_backup(name).is_some_and(|source| source.is_external()) {

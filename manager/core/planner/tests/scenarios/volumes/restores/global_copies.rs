@@ -75,3 +75,31 @@ fn a_kept_copy_that_a_global_task_writes_gets_a_backup() {
     let covered = Coverage::of(&world.state).covered;
     assert!(covered.iter().any(|data| data.location.name == "data" && data.location.node == node));
 }
+
+#[test]
+fn the_plan_for_a_dead_node_advises_a_new_volume_for_global_data() {
+    let mut world = agents();
+    world.down("n2");
+
+    let plan = swarm_planner::volume_moves::plan_node_restore(&world.state, "n2").unwrap();
+
+    assert!(plan.omissions.concat().contains("--from n2 --as NEW_VOLUME data"), "{plan:?}");
+}
+
+#[test]
+fn the_advice_for_a_newer_copy_scales_no_global_service() {
+    let mut world = agents();
+    restore_in_place(&mut world, "n2");
+    world.down("n2");
+    world.add_node("n3");
+    world.edit_node("n3", |node| node.api.description.hostname = "n2".into());
+    world.settle();
+    assert_eq!(restore(&mut world, from("n2"), ""), "data@n2#1 to n2");
+    complete(&mut world);
+
+    world.node_state("n2", NodeState::Ready);
+
+    let record = world.state.volumes().named("data").unwrap();
+    let newer = swarm_data::volumes::newer_copies(&world.state, record);
+    assert!(newer[0].advice.contains("; or return to this copy"), "{}", newer[0].advice);
+}
