@@ -221,8 +221,9 @@ impl<'w, 'a> ServicePass<'w, 'a> {
         }
         self.planning.expect_changes(self.sidecar_count);
         task.spec = self.service().spec_for(&task).template;
-        task.inherit_late_failures(self.tasks(key).iter().map(|other| &**other));
-        if self.has_listened(key) {
+        let earlier = self.tasks(key);
+        task.inherit_late_failures(earlier.iter().map(|other| &**other));
+        if self.has_listened(&earlier) {
             task.follow_listener();
         }
 
@@ -246,8 +247,7 @@ impl<'w, 'a> ServicePass<'w, 'a> {
 
     /// Whether the predecessor of the slot's next task has listened. An earlier run of the desired
     /// spec says more, so that a rollback can return to a program that does not listen.
-    fn has_listened(&self, key: SlotKey) -> bool {
-        let tasks = self.tasks(key);
+    fn has_listened(&self, tasks: &[Arc<Task>]) -> bool {
         if !tasks.iter().any(|task| task.has_listened()) {
             return false;
         }
