@@ -9,6 +9,7 @@ use super::{
     waiting::is_open,
 };
 use crate::{
+    feasibility::is_paused_on_purpose,
     history::{repository_of, revision_of},
     order::DependencyGraph,
 };
@@ -26,9 +27,6 @@ use swarm_types::{
     placement::Affinity,
     sidecar::primary_name,
 };
-
-/// The operator pauses a global service with this constraint.
-const PAUSE_CONSTRAINT: &str = "node.id==none";
 
 pub(super) struct Successors<'a> {
     state: &'a State,
@@ -237,9 +235,4 @@ impl<'a> Successors<'a> {
             observed.desired == 0 || observed.lacks_node
         })
     }
-}
-
-fn is_paused_on_purpose(spec: &ServiceSpec) -> bool {
-    let Some(placement) = &spec.task_template.placement else { return false };
-    placement.constraints.iter().any(|text| text.replace(' ', "") == PAUSE_CONSTRAINT)
 }
