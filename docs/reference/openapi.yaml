@@ -1395,6 +1395,12 @@ paths:
         required: false
         schema:
           type: string
+      - description: Judges only the task of a global service on the node with this id, whatever its spec.
+        in: query
+        name: node
+        required: false
+        schema:
+          type: string
       responses:
         "200":
           content:
@@ -4782,6 +4788,17 @@ components:
       - Message
       - Advice
       type: object
+    GlobalVolumeUse:
+      description: A global service whose task on one node mounts the data, itself or in a sidecar.
+      properties:
+        NodeID:
+          type: string
+        Service:
+          type: string
+      required:
+      - Service
+      - NodeID
+      type: object
     Grant:
       description: One exception from admission.
       properties:
@@ -7630,6 +7647,11 @@ components:
           type: integer
         Error:
           type: string
+        GlobalUses:
+          description: The global services whose tasks a restore starts again. They have no slots in `uses`.
+          items:
+            $ref: "#/components/schemas/GlobalVolumeUse"
+          type: array
         ID:
           type: string
         Phase:
