@@ -9,6 +9,7 @@
 use crate::{
     deployment::gives_way,
     order::{DependencyGraph, sort_topologically},
+    paused_globals::is_paused_on_purpose,
     volume_settings::find_unchangeable_volume,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +21,10 @@ use swarm_planner::{
 };
 use swarm_specs::SpecConstraints;
 use swarm_state::{Service, State};
-use swarm_types::{NodeId, ServiceId, ServiceSpec, deploy::Dependency, placement::WITH_LABEL};
+use swarm_types::{NodeId, ServiceId, deploy::Dependency, placement::WITH_LABEL};
 
 /// Bounds the search through the partners of one service. Further ones count as compatible.
 const TOGETHER_MAX: usize = 16;
-
-/// The operator pauses a global service with the first, and `swarm adopt` with the second.
-const PAUSE_CONSTRAINTS: [&str; 2] = ["node.id==none", "node.id==adopted"];
 
 /// Why a deployment is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -84,14 +82,6 @@ pub fn check_global_keeps_node(
     }
 
     Ok(())
-}
-
-pub(crate) fn is_paused_on_purpose(spec: &ServiceSpec) -> bool {
-    let Some(placement) = &spec.task_template.placement else { return false };
-    placement
-        .constraints
-        .iter()
-        .any(|text| PAUSE_CONSTRAINTS.contains(&text.replace(' ', "").as_str()))
 }
 
 /// The result of a dry run.

@@ -35,6 +35,7 @@ mod diff;
 mod feasibility;
 mod history;
 mod order;
+mod paused_globals;
 mod plan;
 mod project;
 mod remarks;

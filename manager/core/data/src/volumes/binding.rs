@@ -6,9 +6,8 @@
 mod by_files;
 
 use super::{
-    missing_data::{
-        advise_restore, backup_of, find_blocking_restore, find_missing_data, find_restored_mount,
-    },
+    copy_backup::backup_of,
+    missing_data::{advise_restore, find_blocking_restore, find_missing_data, find_restored_mount},
     mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, lasting_slot, owner_of, slot_claims, slot_data, spec_claims,

@@ -5,9 +5,9 @@
 //! on n2.
 
 use super::{
+    copy_backup::backup_of,
     global_copies::find_global_owner,
     members::MemberVolume,
-    missing_data::backup_of,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
     replaced_copies::{

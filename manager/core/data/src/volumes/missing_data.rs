@@ -4,42 +4,15 @@
 //! them with an empty volume. It waits until the leader has restored `data`.
 
 use super::{
+    copy_backup::backup_of,
     members::{MemberVolume, has_backup_name},
     mounts::{lasting_slot, owner_of, slot_data, slot_mounts},
     obstacle::VolumeObstacle,
     records::{VolumeRecords, is_of_stack},
 };
 use swarm_specs::predicates::is_node_gone;
-use swarm_state::{BackupSource, DataLocation, RestoreKind, State, Task, Volume, VolumeCopy};
+use swarm_state::{DataLocation, RestoreKind, State, Task, Volume, VolumeCopy};
 use swarm_types::{NodeId, SpecId, Timestamp, claims::CopyCondition, volumes::MovePhase};
-
-/// Returns the source with the snapshots of a node's copy. That of a replicated volume may be at
-/// another member.
-#[must_use]
-pub fn backup_of<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a BackupSource> {
-    if let Some(volume) = MemberVolume::of_copy(state, name, node)
-        && volume.is_replicated()
-    {
-        let saved = state.backups().sources().filter(|source| !source.snapshots.is_empty());
-        if let Some(common) = volume.choose_source(saved) {
-            return Some(common.as_ref());
-        }
-    }
-
-    let is_own = |source: &&BackupSource| {
-        source.location().is_some_and(|location| location.node == node && location.name == name)
-    };
-    let sources = state
-        .backups()
-        .sources()
-        .map(|source| &**source)
-        .filter(is_own)
-        .filter(|source| !source.snapshots.is_empty());
-
-    sources.max_by_key(|source| {
-        (!source.is_retired, source.snapshots.last().map(|snapshot| snapshot.time))
-    })
-}
 
 /// Returns one location for each node that has backups of the name.
 pub fn backup_locations<'a>(state: &'a State, name: &str) -> Vec<&'a DataLocation> {

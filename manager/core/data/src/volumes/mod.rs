@@ -42,6 +42,7 @@ pub mod binding;
 pub mod commands;
 pub(crate) mod conditions;
 mod contents;
+mod copy_backup;
 pub mod departures;
 mod first_start;
 pub mod global_copies;
@@ -75,11 +76,12 @@ pub use conditions::{
     UnsettledCopy, claimed_copies, existing_volumes, record_conditions, release_unused_copies,
     unsettled_copies, withdraw_blank_reports,
 };
+pub use copy_backup::backup_of;
 pub use first_start::has_unrecorded_start;
 pub use image_volumes::{first_start_timeout, image_volume_rules, keeps_image_volumes};
 pub use lasting_data::has_lasting_data;
 pub use members::has_backup_name;
-pub use missing_data::{advise_restore, backup_of, last_awaited_backup};
+pub use missing_data::{advise_restore, last_awaited_backup};
 pub use mounts::{
     awaits_volumes, group_claims, has_anonymous_data, is_sticky, mounting_tasks,
     resolve_bound_volume, volume_users,

@@ -10,7 +10,7 @@
 //! NFS volume or the bind of a global service. `backups/needs.rs` judges it.
 
 use super::{
-    missing_data::backup_of,
+    copy_backup::backup_of,
     mounts::{accepts_loss, own_claims},
     records::VolumeRecords,
 };

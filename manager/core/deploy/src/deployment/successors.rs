@@ -9,9 +9,9 @@ use super::{
     waiting::is_open,
 };
 use crate::{
-    feasibility::is_paused_on_purpose,
     history::{repository_of, revision_of},
     order::DependencyGraph,
+    paused_globals::is_paused_on_purpose,
 };
 use std::collections::BTreeSet;
 use swarm_health::Observation;

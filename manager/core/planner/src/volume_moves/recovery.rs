@@ -18,11 +18,8 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use swarm_data::{
     backups::is_excluded,
     volumes::{
-        commands::VolumeError,
-        members::MemberVolume,
-        missing_data::{backup_of, format_restore_command},
-        mounts::accepts_loss,
-        records::VolumeRecords,
+        backup_of, commands::VolumeError, members::MemberVolume,
+        missing_data::format_restore_command, mounts::accepts_loss, records::VolumeRecords,
     },
 };
 use swarm_specs::predicates::{is_node_gone, is_ready};

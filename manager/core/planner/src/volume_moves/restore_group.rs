@@ -9,8 +9,8 @@ use std::{
     path::Path,
 };
 use swarm_data::volumes::{
+    backup_of,
     members::MemberVolume,
-    missing_data::backup_of,
     mounts::{SlotMount, slot_mounts},
 };
 use swarm_specs::{predicates::is_node_gone, service_status::replicas};

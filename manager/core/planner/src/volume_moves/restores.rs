@@ -16,10 +16,11 @@ use super::{
 use crate::scheduler::volumes::TargetCheck;
 use std::collections::{BTreeMap, BTreeSet};
 use swarm_data::volumes::{
+    backup_of,
     commands::{VolumeError, idle_volume},
     global_copies::list_global_tasks,
     members::MemberVolume,
-    missing_data::{backup_locations, backup_of},
+    missing_data::backup_locations,
     mounts::slot_mounts,
     records::VolumeRecords,
 };
