@@ -79,7 +79,7 @@ has_three_hosts() { grep -qsxF "$SWARM_BED_LABEL" "$bed/kept"; }
 address_of() { sed -n "s/ $1\$//p" "$bed/hosts"; }
 
 # Runs a command in the network namespace of the switch that connects the hosts.
-on_switch() { nsenter "--net=/run/netns/$(cat "$bed/name")-sw" "$@"; }
+on_switch() { nsenter "--net=/run/netns/$(cat "$demo_dir/testbed-name")-sw" "$@"; }
 
 connected_hosts() {
 	if has_three_hosts; then on_switch ip -brief link show up | grep -o '^h[0-9]'; else echo h1; fi

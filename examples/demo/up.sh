@@ -39,7 +39,9 @@ start_three_hosts() {
 		say "this machine cannot run three hosts, so the demo has one node"
 		return 1
 	fi
-	ln -s "$("$demo_dir/testbed" list | sed 's/^[^ ]* *//')" "$bed"
+	name_and_directory=$("$demo_dir/testbed" list) || exit
+	echo "${name_and_directory%% *}" >"$demo_dir/testbed-name"
+	ln -s "${name_and_directory#*  }" "$bed"
 	start_process balancer socat "-lp$SWARM_BED_LABEL" "TCP-LISTEN:$port,bind=127.0.0.1,reuseaddr,nodelay,fork,max-children=200" \
 		"EXEC:sh examples/demo/forward.sh,nofork"
 }
