@@ -32,7 +32,7 @@ pub(crate) async fn wait_for_slots(
         readers.push((name.clone(), VerdictReader::new(Subject::Slots(numbers.clone()))));
     }
     for used in global_uses {
-        readers.push((used.service.clone(), VerdictReader::new(Subject::Node(used.node_id))));
+        readers.push((used.service.clone(), VerdictReader::new(Subject::GlobalTask(used.node_id))));
     }
     if readers.is_empty() {
         return Ok(());

@@ -9,6 +9,9 @@ use std::time::Instant;
 use swarm_client::paths;
 use swarm_types::{Node, NodeId, NodeState, Service, Task, Timestamp, deploy::ServiceProgress};
 
+/// The slot of every task of a global service.
+const GLOBAL_SLOT: u64 = 0;
+
 /// The tasks of a service that a command waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Subject {
@@ -17,7 +20,7 @@ pub(super) enum Subject {
     Update,
     Slots(BTreeSet<u64>),
     /// The task of a global service on this node.
-    Node(NodeId),
+    GlobalTask(NodeId),
 }
 
 /// Follows the verdict on one service during one wait.
@@ -47,7 +50,7 @@ impl VerdictReader {
             Subject::Slots(numbers) => {
                 query.push(("slots", Vec::from_iter(numbers.iter().map(u64::to_string)).join(",")));
             }
-            Subject::Node(id) => query.push(("node", id.to_string())),
+            Subject::GlobalTask(id) => query.push(("node", id.to_string())),
         }
 
         match read_progress(service.id.as_str(), &query, cli).await? {
@@ -60,15 +63,15 @@ impl VerdictReader {
     }
 
     async fn judge_plainly(&mut self, service: &Service, cli: &Cli) -> CliResult<ServiceProgress> {
-        let global_slot = BTreeSet::from([0]);
+        let global_slot = BTreeSet::from([GLOBAL_SLOT]);
         let slots = match &self.subject {
             Subject::Slots(numbers) => Some(numbers),
-            Subject::Node(_) => Some(&global_slot),
+            Subject::GlobalTask(_) => Some(&global_slot),
             Subject::Replicas | Subject::Update => None,
         };
 
         let (mut tasks, active) = read_tasks(service, slots.is_none(), cli).await?;
-        if let Subject::Node(id) = self.subject {
+        if let Subject::GlobalTask(id) = self.subject {
             tasks.retain(|task| task.node_id == Some(id));
         }
 

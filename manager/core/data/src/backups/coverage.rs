@@ -14,6 +14,7 @@ use super::{
 };
 use crate::volumes::{
     anonymous::has_lasting_slot,
+    global_copies::GLOBAL_SLOT,
     missing_data::find_restored_mount,
     mounts::{resolve_bound_volume, resolve_on_node},
 };
@@ -260,7 +261,9 @@ fn find_uses(state: &State) -> UsesByCopy<'_> {
     uses.retain(|(name, node), of_copy| {
         let recorded = state.volumes().named(name).and_then(|volume| volume.state_on(*node));
         let is_written = of_copy.iter().any(|used| {
-            used.user.slot == 0 && !used.is_reader && used.user.task.is_some_and(is_running)
+            used.user.slot == GLOBAL_SLOT
+                && !used.is_reader
+                && used.user.task.is_some_and(is_running)
         });
         recorded != Some(CopyState::Kept) || (is_written && !is_node_gone(state, *node))
     });
@@ -310,7 +313,7 @@ fn add_global_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
 fn add_task_uses<'a>(state: &'a State, uses: &mut UsesByCopy<'a>) {
     let has_run = |task: &Task| {
         task.status.state == TaskState::Running
-            || (task.status.state == TaskState::Complete && task.slot == 0)
+            || (task.status.state == TaskState::Complete && task.slot == GLOBAL_SLOT)
     };
 
     for task in state.tasks().filter(|task| has_run(task) && is_desired(task)) {
@@ -403,7 +406,7 @@ fn find_idle_users<'a>(
 ) -> Vec<DataUser<'a>> {
     let owner =
         &state.primary_of(&service.current.spec).map_or(service, |primary| primary).current.spec;
-    let only_slot = u64::from(!owner.mode.is_global());
+    let only_slot = if owner.mode.is_global() { GLOBAL_SLOT } else { 1 };
     let user_on = |node, slot| DataUser { service, slot, node, task: None };
 
     // The last task that has started with the mount shows where it is, unless a restore has since
@@ -456,7 +459,7 @@ fn listed_uses<'a>(
         let Some(owner) = state.service_named(owner) else { continue };
 
         // A global service and a job are listed without slots.
-        let only_slot: u64 = if owner.current.spec.mode.is_global() { 0 } else { 1 };
+        let only_slot = if owner.current.spec.mode.is_global() { GLOBAL_SLOT } else { 1 };
         let implied = numbers.is_empty().then_some(only_slot);
 
         for service in state.sidecars_of(&owner.current.spec).chain([owner]) {
@@ -626,8 +629,9 @@ fn locate(state: &State, name: String, node: NodeId, uses: &[DataUse<'_>]) -> Da
     let mut slots = BTreeMap::<_, BTreeSet<_>>::new();
     for DataUse { user, .. } in uses {
         let spec = &user.owner(state).current.spec;
-        let lasts =
-            user.slot > 0 && !spec.mode.is_job() && user.task.is_none_or(|task| !task.is_canary());
+        let lasts = user.slot != GLOBAL_SLOT
+            && !spec.mode.is_job()
+            && user.task.is_none_or(|task| !task.is_canary());
         slots.entry(spec.name.clone()).or_default().extend(lasts.then_some(user.slot));
     }
 

@@ -6,7 +6,7 @@
 
 use super::{
     copy_backup::backup_of,
-    global_copies::find_global_owner,
+    global_copies::{GLOBAL_SLOT, find_global_owner},
     members::MemberVolume,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
@@ -577,7 +577,7 @@ fn require_unused(
     // A node that is down reports no stop, so only its desired tasks count.
     let is_alive = state.node(node).is_some_and(|node| node.api.status.state != NodeState::Down);
     let user = volume_users(state, name, node)
-        .find(|task| counts(task) && task.slot > 0 && (is_alive || is_desired(task)));
+        .find(|task| counts(task) && task.slot != GLOBAL_SLOT && (is_alive || is_desired(task)));
 
     match user.and_then(|task| state.spec(task.spec)) {
         None => {

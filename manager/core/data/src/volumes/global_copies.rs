@@ -12,13 +12,16 @@ use std::{collections::BTreeSet, sync::Arc};
 use swarm_state::{State, Task};
 use swarm_types::NodeId;
 
+/// The slot of every task of a global service. Its node tells it from the others.
+pub(crate) const GLOBAL_SLOT: u64 = 0;
+
 /// Returns a global service that mounts the name on `node`. `None` also if a service with slots
 /// claims that name, because its data has one home.
 #[must_use]
 pub fn find_global_owner<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a str> {
     let owner = state.services().find(|service| {
         service.current.spec.mode.is_global()
-            && slot_mounts(state, service.current.template, 0, Some(node))
+            && slot_mounts(state, service.current.template, GLOBAL_SLOT, Some(node))
                 .iter()
                 .any(|mount| mount.name == name)
     })?;
@@ -31,6 +34,6 @@ pub fn find_global_owner<'a>(state: &'a State, name: &str, node: NodeId) -> Opti
 #[must_use]
 pub fn list_global_tasks<'a>(state: &'a State, name: &str, node: NodeId) -> Vec<&'a Arc<Task>> {
     let mut tasks = mounting_tasks(state, &BTreeSet::from([name.to_owned()]), node);
-    tasks.retain(|task| task.slot == 0);
+    tasks.retain(|task| task.slot == GLOBAL_SLOT);
     tasks
 }
