@@ -45,11 +45,13 @@ pub(crate) async fn wait_for_slots(
         // One time for all services, so that the error names each that has no node.
         let is_late = Instant::now() > placed_by;
         let services: Vec<Service> = cli.api.get("/services").await?;
+        let by_name =
+            BTreeMap::from_iter(services.iter().map(|service| (&*service.spec.name, service)));
 
         let mut starting = None;
         let mut failures = Vec::new();
         for (name, reader) in &mut readers {
-            let service = services.iter().find(|service| service.spec.name == *name);
+            let service = by_name.get(name.as_str()).copied();
             let Some(service) = service.filter(|service| !service.spec.mode.is_job()) else {
                 continue;
             };
