@@ -6,7 +6,7 @@
 
 use super::{
     copy_backup::backup_of,
-    global_copies::{GLOBAL_SLOT, find_global_owner},
+    global_copies::{GLOBAL_SLOT, find_global_owner, require_replaceable},
     members::MemberVolume,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
@@ -43,8 +43,17 @@ pub enum VolumeError {
     NotMoving(String),
     #[error("service {service} uses volume {volume} on node {node}: {remedy} first")]
     InUse { volume: String, service: String, node: String, remedy: &'static str },
-    #[error("the global service {0} uses the volume, and its task cannot change its node")]
-    GlobalUser(String),
+    #[error(
+        "the global service {service} uses the volume on node {node}, and its task cannot change \
+         its node: run `swarm service update --constraint-add 'node.hostname!={node}' {service}` \
+         first"
+    )]
+    GlobalUser { service: String, node: String },
+    #[error(
+        "each node has its own volume {volume} for the global service {service}, \
+         so no other copy takes its place: omit --from"
+    )]
+    GlobalSource { volume: String, service: String },
     #[error(
         "node {node} has its own volume {volume} for the global service {service}: \
          get the files of another node with `--as NEW_VOLUME`"
@@ -323,6 +332,8 @@ fn forget_copy(
     }
 
     if is_bound && (is_down || has_member_files) && copy.state == CopyState::InUse {
+        require_replaceable(state, name, node)?;
+
         // The node has the files, or may return with them. The copy stays as a kept one, because a
         // slot would otherwise start on it.
         volume.copies.insert(
@@ -358,6 +369,7 @@ pub fn adopt_volume(
     let replaced = find_replaced_copies(state, name, node, from)?;
     let mut absent_users = Vec::new();
     for id in &replaced {
+        require_replaceable(state, name, *id)?;
         absent_users.extend(require_unused(state, name, *id, is_on_node)?);
     }
 
@@ -429,7 +441,8 @@ pub(super) fn find_replaced_copies(
                 && !is_node_gone(state, source)
                 && let Some(service) = find_lasting_owner(state, volume, source)
             {
-                return Err(VolumeError::GlobalUser(service.to_owned()));
+                let service = service.to_owned();
+                return Err(VolumeError::GlobalSource { volume: name.to_owned(), service });
             }
             vec![source]
         }

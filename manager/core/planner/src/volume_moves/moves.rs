@@ -12,7 +12,8 @@ use swarm_data::{
     volumes::{
         commands::{VolumeError, idle_volume, select_copy, transfer_slots},
         departures::require_replaceable_copy,
-        mounts::{group_users, slot_data},
+        global_copies::require_no_global_task,
+        mounts::slot_data,
         records::VolumeRecords,
         replaced_copies::{record_replacement, record_set_aside},
     },
@@ -69,7 +70,7 @@ pub fn start_move(
     }
 
     let (volumes, successors) = moving_group(state, name, source, now)?;
-    require_no_global_user(state, &volumes, source)?;
+    require_no_global_task(state, &volumes, source)?;
 
     let mut copies = volumes
         .iter()
@@ -282,7 +283,7 @@ fn check_target(
     }
 
     if is_ready(target) {
-        require_no_global_user(state, volumes, target.id())
+        require_no_global_task(state, volumes, target.id())
     } else {
         Err(VolumeError::Unavailable(node))
     }
@@ -308,20 +309,6 @@ pub(crate) fn require_no_replaced_bind<'t>(
     }
 
     Ok(())
-}
-
-pub(crate) fn require_no_global_user(
-    state: &State,
-    volumes: &BTreeSet<String>,
-    node: NodeId,
-) -> Result<(), VolumeError> {
-    let user =
-        group_users(state, volumes, node).into_iter().find(|task| task.slot == 0 && is_live(task));
-
-    match user.and_then(|task| state.spec(task.spec)) {
-        Some(spec) => Err(VolumeError::GlobalUser(spec.service_name.clone())),
-        None => Ok(()),
-    }
 }
 
 /// Returns the move of the volume, and the change after which the planner resumes its tasks on the

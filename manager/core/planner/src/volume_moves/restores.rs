@@ -8,7 +8,7 @@ use super::{
     member_restore::{
         find_member_volume, find_partial_service, plan_member_restore, selects_all_members,
     },
-    moves::{new_move, require_no_global_user, store_new_move},
+    moves::{new_move, store_new_move},
     restore_group::RestoreGroup,
     restore_outcome::move_homes,
     ties::{ProjectTie, lift_project_tie},
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_data::volumes::{
     backup_of,
     commands::{VolumeError, idle_volume},
-    global_copies::list_global_tasks,
+    global_copies::{list_global_tasks, require_no_global_task, require_replaceable},
     members::MemberVolume,
     missing_data::backup_locations,
     mounts::slot_mounts,
@@ -251,6 +251,13 @@ impl<'a> RestoreDraft<'a> {
         let target = choice.choose(request.target)?;
         let source = if kind == RestoreKind::Beside { target } else { home };
 
+        // The slots have left the copy on `origin`, which becomes a kept one too.
+        if kind != RestoreKind::Beside && origin != home && origin != target {
+            for volume in &volumes {
+                require_replaceable(state, volume, origin)?;
+            }
+        }
+
         self.changes_node |= target != home;
         self.without_backup
             .extend(related.into_iter().filter(|other| other != name && !volumes.contains(other)));
@@ -339,7 +346,7 @@ impl TargetChoice<'_> {
             });
         }
 
-        require_no_global_user(state, self.volumes, home)
+        require_no_global_task(state, self.volumes, home)
     }
 
     /// Prefers a node with other data of the slots, then the former host name, then few tasks.

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use swarm_data::{
     backups::follow_data,
     volumes::{
-        commands::transfer_slots, mounts::slot_data, records::VolumeRecords,
-        replaced_copies::record_replacement,
+        commands::transfer_slots, global_copies::require_replaceable, mounts::slot_data,
+        records::VolumeRecords, replaced_copies::record_replacement,
     },
 };
 use swarm_specs::SpecConstraints;
@@ -163,7 +163,8 @@ fn return_unclaimed_binds(
         let mut users = copy.slots.keys().filter_map(|service| state.service_named(service));
         let has_other_user = users.any(|service| !tie.holds(state, &service.current.spec));
         let is_being_restored = records.get(path).is_some_and(|volume| volume.move_id.is_some());
-        if has_other_user || is_being_restored {
+        let has_global_user = require_replaceable(state, path, tie.node).is_err();
+        if has_other_user || has_global_user || is_being_restored {
             continue;
         }
 

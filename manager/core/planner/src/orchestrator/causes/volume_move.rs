@@ -13,13 +13,13 @@ use crate::{
     planning_pass::PlanningPass,
     sidecars::sidecar_tasks,
     slots::SlotKey,
-    volume_moves::{
-        moves::{require_no_global_user, require_no_replaced_bind},
-        restore_outcome::fail_restore,
-    },
+    volume_moves::{moves::require_no_replaced_bind, restore_outcome::fail_restore},
 };
 use std::{sync::Arc, time::Duration};
-use swarm_data::volumes::mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data};
+use swarm_data::volumes::{
+    global_copies::require_no_global_task,
+    mounts::{group_users, mounting_tasks, replaces_used_copy, slot_data},
+};
 use swarm_specs::{
     defaults::PROGRESS_DEADLINE,
     predicates::{
@@ -113,7 +113,7 @@ impl<'a> MovePass<'_, 'a> {
         }
 
         // The services and the records may have changed since the start of the move.
-        require_no_global_user(state, volumes, *source).map_err(|error| error.to_string())?;
+        require_no_global_task(state, volumes, *source).map_err(|error| error.to_string())?;
         require_no_replaced_bind(state, successors.iter().map(|&(_, task)| &**task), *target)
             .map_err(|error| error.to_string())?;
 

@@ -1,6 +1,7 @@
 //! Tests that the copy of a global service on one node replaces that of no other node.
 
 use super::*;
+use swarm_types::claims::DISPOSABLE_LABEL;
 
 fn agents() -> World {
     saved(World::with_nodes(2).global_with("agent", mount("data")))
@@ -8,6 +9,19 @@ fn agents() -> World {
 
 fn from(node: &str) -> RestoreRequest<'_> {
     RestoreRequest { from: node, ..of("data") }
+}
+
+/// The global service `agent` shares the name of the volume that `db` has on n1.
+fn beside_stopped_database(edit: impl FnOnce(&mut ServiceSpec)) -> World {
+    let world = World::with_nodes(2).service_with("db", 1, mount("data")).settled();
+    let mut world = saved(world.global_with("agent", both(mount("data"), edit)));
+    world.scale("db", 0);
+    world.settle_for(30);
+    world
+}
+
+fn refusal_on_n1() -> String {
+    VolumeError::GlobalUser { service: "agent".into(), node: "n1".into() }.to_string()
 }
 
 /// Gives the copy on the node a record.
@@ -55,10 +69,57 @@ fn an_adoption_leaves_the_other_copies_of_a_global_service_current() {
     let changes = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
     world.commit(Actor::Operator, changes);
 
-    assert_eq!(named.unwrap_err(), VolumeError::GlobalUser("agent".into()));
+    assert!(named.unwrap_err().to_string().ends_with("omit --from"));
     let record = world.state.volumes().named("data").unwrap();
     let states = ["n1", "n2"].map(|node| record.state_on(world.node_id(node)));
     assert_eq!(states, [Some(CopyState::InUse); 2]);
+}
+
+#[test]
+fn no_command_replaces_a_copy_that_a_global_task_mounts() {
+    for disposable in ["/other", "/data"] {
+        let mut world = beside_stopped_database(label(DISPOSABLE_LABEL, disposable));
+
+        let adopted = adopt_volume(&world.state, "data", world.node("n2"), "", world.now);
+        let moved = start(&mut world, "data", "n2");
+        let restored = restore(&mut world, from("n1"), "n2");
+
+        assert_eq!(adopted.unwrap_err().to_string(), refusal_on_n1());
+        assert_eq!(moved.unwrap_err(), refusal_on_n1());
+        assert_eq!(restored, refusal_on_n1());
+    }
+}
+
+#[test]
+fn the_advised_constraint_or_a_dead_node_frees_the_copy_of_a_global_task() {
+    let changes: [fn(&mut World); 2] = [
+        |world| world.update("agent", constrain(&["node.hostname!=n1"])),
+        |world| world.down("n1"),
+    ];
+    for change in changes {
+        let mut world = beside_stopped_database(|_| {});
+        change(&mut world);
+        world.settle_for(30);
+
+        let adoption = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
+        world.commit(Actor::Operator, adoption);
+
+        let record = world.state.volumes().named("data").unwrap();
+        assert_eq!(record.state_on(world.node_id("n1")), Some(CopyState::Kept));
+    }
+}
+
+#[test]
+fn a_restore_replaces_no_left_copy_that_a_global_task_mounts() {
+    let mut world = saved(World::with_nodes(2).service_with("db", 1, mount("data")));
+    leave_files_behind(&mut world, |world| world.down("n1"));
+    let mut world = saved(world);
+    world.node_state("n1", NodeState::Ready);
+    let mut world = world.global_with("agent", mount("data")).settled();
+
+    let outcome = restore(&mut world, from("n1"), "");
+
+    assert_eq!(outcome, refusal_on_n1());
 }
 
 #[test]
