@@ -256,16 +256,12 @@ fn find_uses(state: &State) -> UsesByCopy<'_> {
     add_task_uses(state, &mut uses);
     add_idle_uses(state, &mut uses);
 
-    // An outdated copy gets no backup, unless a global task still writes it. No command waits for
-    // the stop of such a task.
+    // A kept copy gets no backup, unless a task still runs on it. For example, the task of a
+    // slot whose label calls the mount shared does not follow a move.
     uses.retain(|(name, node), of_copy| {
         let recorded = state.volumes().named(name).and_then(|volume| volume.state_on(*node));
-        let is_written = of_copy.iter().any(|used| {
-            used.user.slot == GLOBAL_SLOT
-                && !used.is_reader
-                && used.user.task.is_some_and(is_running)
-        });
-        recorded != Some(CopyState::Kept) || (is_written && !is_node_gone(state, *node))
+        let is_mounted = of_copy.iter().filter_map(|used| used.user.task).any(is_running);
+        recorded != Some(CopyState::Kept) || (is_mounted && !is_node_gone(state, *node))
     });
     uses
 }

@@ -584,3 +584,16 @@ fn a_move_and_a_restore_without_a_fitting_node_name_the_label() {
     assert!(of_move.contains("give the node the label"), "{of_move}");
     assert!(of_restore.contains("--label-add"), "{of_restore}");
 }
+
+#[test]
+fn a_kept_copy_gets_a_backup_while_any_task_runs_on_it() {
+    let mut world = database();
+    let node = world.node_id("n1");
+    let mut record = Volume::clone(world.state.volumes().named("data").unwrap());
+    record.copies.get_mut(&node).unwrap().state = CopyState::Kept;
+
+    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
+
+    let covered = Coverage::of(&world.state).covered;
+    assert_eq!(Vec::from_iter(covered.iter().map(|data| data.location.node)), [node]);
+}
