@@ -61,6 +61,12 @@ pub enum VolumeError {
     GlobalCopy { volume: String, service: String, node: String },
     #[error("node {node} already has a volume {volume}")]
     Occupied { volume: String, node: String },
+    #[error(
+        "node {node} already has a volume {volume}, which other tasks use: restore it on a node \
+         without one, or get its files with \
+         `swarm volume restore --from {origin} --as NEW_VOLUME {volume}`"
+    )]
+    UsedOnTarget { volume: String, node: String, origin: String },
     #[error("volume {volume} is already on node {node}")]
     AlreadyOnNode { volume: String, node: String },
     #[error("volume {volume} on node {node} has the data of another replica of service {service}")]

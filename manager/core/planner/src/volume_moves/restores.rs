@@ -433,7 +433,14 @@ impl TargetChoice<'_> {
             })
         };
         if let Some(volume) = self.volumes.iter().find(is_occupied) {
-            return Err(VolumeError::Occupied { volume: volume.clone(), node });
+            let volume = volume.clone();
+
+            // The leader repeats a recovery when another node joins.
+            if self.kind == RestoreKind::Recovery {
+                return Err(VolumeError::Occupied { volume, node });
+            }
+            let origin = self.group.origin.short().to_owned();
+            return Err(VolumeError::UsedOnTarget { volume, node, origin });
         }
         if self.kind == RestoreKind::Replace {
             self.require_no_global_copy(target)?;

@@ -597,3 +597,18 @@ fn a_kept_copy_gets_a_backup_while_any_task_runs_on_it() {
     let covered = Coverage::of(&world.state).covered;
     assert_eq!(Vec::from_iter(covered.iter().map(|data| data.location.node)), [node]);
 }
+
+#[test]
+fn a_restore_that_meets_the_copy_of_another_replica_advises_a_new_volume() {
+    let mut world = saved(World::with_nodes(2).service_with("db", 2, mount("data")));
+    world.down("n2");
+    let origin = world.node_id("n2");
+    let request = RestoreRequest { from: origin.short(), ..of("data") };
+
+    let refusal = restore(&mut world, request, "");
+    let advised = restore(&mut world, RestoreRequest { beside: Some("old"), ..request }, "");
+
+    let command = format!("--from {} --as NEW_VOLUME data`", origin.short());
+    assert!(refusal.ends_with(&command), "{refusal}");
+    assert_eq!(advised, "data@n2#1 to n1");
+}
