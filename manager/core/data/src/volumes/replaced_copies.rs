@@ -461,7 +461,8 @@ pub struct NewerCopy {
     pub advice: String,
 }
 
-/// Omits the copies that the operator has declared lost, until their host returns.
+/// Omits the copies that the operator has declared lost, until their host returns. A host that
+/// has joined again reports its copy under its new id.
 #[must_use]
 pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
     let mut newer = Vec::new();
@@ -470,6 +471,9 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
         let Some(replacement) = copy.replacement else { continue };
         let is_removed = state.node(node).is_none();
         if is_removed || is_forgotten_while_away(state, node, copy) {
+            continue;
+        }
+        if is_confirmed_by_namesake(state, volume, node) {
             continue;
         }
 
@@ -496,6 +500,21 @@ pub fn newer_copies(state: &State, volume: &Volume) -> Vec<NewerCopy> {
     }
 
     newer
+}
+
+/// Whether the host of the absent `node` has [confirmed](confirm_copies) the copy under a new id.
+/// This ends when that record is settled, so a node with a false name hides no copy.
+fn is_confirmed_by_namesake(state: &State, volume: &Volume, node: NodeId) -> bool {
+    if is_connected(state, node) {
+        return false;
+    }
+
+    let former = &volume.copies[&node];
+    volume.copies.iter().any(|(id, copy)| {
+        is_connected(state, *id)
+            && copy.hostname == former.hostname
+            && copy.replacement == former.replacement
+    })
 }
 
 /// Whether `volume forget` has let the slots start empty, and the node has not returned since.

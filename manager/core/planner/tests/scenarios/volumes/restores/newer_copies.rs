@@ -235,6 +235,19 @@ fn a_removed_host_brings_its_newer_copy_back_to_a_restored_swarm() {
 }
 
 #[test]
+fn a_newer_copy_is_reported_once_after_its_host_has_joined_again() {
+    let mut world = saved(database());
+    lose_and_restore(&mut world, "n1", "n2");
+    let node = world.node_id("n3");
+    world.edit_node("n3", |node| node.api.description.hostname = "n1".into());
+
+    confirm(&mut world, node);
+
+    let newer = newer_copies(&world.state, world.state.volumes().named("data").unwrap());
+    assert_eq!(Vec::from_iter(newer.iter().map(|copy| copy.node)), [node]);
+}
+
+#[test]
 fn a_host_that_joins_again_prunes_no_current_data_of_its_former_node() {
     let mut world = restored(saved(database()));
     world.advance(1);
