@@ -60,7 +60,7 @@ pub fn record_revision(state: &State, service: &mut Service, author: &str, now: 
         _ if postpones_rotation => Outcome::Superseded,
         _ if is_rollback => Outcome::RolledBack,
         Outcome::Failed => Outcome::Failed,
-        _ if awaits_first_port(state, old) => Outcome::Failed,
+        _ if has_never_been_ready(state, old) => Outcome::Failed,
         _ => Outcome::Superseded,
     };
     service.revision = RevisionOrigin {
@@ -205,14 +205,20 @@ fn current_outcome(state: &State, service: &Service) -> Outcome {
     }
 }
 
-/// Whether no update judges the spec, a task of it waits for a port, and none has ever been ready.
 /// For example, a new service publishes the port 80 of a program that listens on 81.
 fn awaits_first_port(state: &State, service: &Service) -> bool {
-    if service.update.is_some() {
+    let mut tasks = state.tasks_of_service(service.id);
+    has_never_been_ready(state, service)
+        && tasks.any(|task| is_desired(task) && task.awaits_port() && has_current_spec(state, task))
+}
+
+/// Whether no update judges the spec, a task of it is on its way, and none has ever been ready. For
+/// example, the first task of a new service has no node.
+fn has_never_been_ready(state: &State, service: &Service) -> bool {
+    if service.update.is_some() || service.job.is_some() {
         return false;
     }
 
     let tasks = || state.tasks_of_service(service.id).filter(|task| has_current_spec(state, task));
-    tasks().any(|task| is_desired(task) && task.awaits_port())
-        && tasks().all(|task| task.first_available_at().is_none())
+    tasks().any(|task| is_desired(task)) && tasks().all(|task| task.first_available_at().is_none())
 }

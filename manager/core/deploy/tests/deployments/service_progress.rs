@@ -67,10 +67,13 @@ fn a_broken_update_ends_with_the_former_spec_serving() {
 }
 
 #[test]
-fn a_broken_update_returns_to_a_first_spec_only_if_that_has_listened() {
+fn a_broken_update_returns_to_a_first_spec_only_if_that_has_been_ready() {
     for (first, phase, images) in [
         ("web=deaf", ServicePhase::Failed, "web=bad"),
+        ("web=1 nowhere", ServicePhase::Failed, "web=bad"),
+        ("web=stuck", ServicePhase::Failed, "web=bad"),
         ("web=late", ServicePhase::RolledBack, "web=late"),
+        ("web=slow", ServicePhase::RolledBack, "web=slow"),
     ] {
         let mut world = World::new();
         world.update(first);
