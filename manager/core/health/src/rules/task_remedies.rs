@@ -9,9 +9,11 @@ use crate::{
     node_name,
     repair::{Remedy, quote},
 };
+use swarm_routing::RouteSpec;
 use swarm_state::{Node, Service, State, Task};
 use swarm_types::{
-    Availability, CauseKind, NodeState, REBOOT_LABEL, causes::Filter, readiness::Listening,
+    Availability, CauseKind, NodeState, PortConfig, PortProtocol, PublishMode, REBOOT_LABEL,
+    ROUTE_LABEL, ServiceSpec, causes::Filter, readiness::Listening,
 };
 
 /// `awaited` is the node that is down or accepts no tasks, and that the task needs.
@@ -24,7 +26,9 @@ pub(super) fn choose_task_remedy(
     if let Some(node) = awaited {
         return return_node(node);
     }
-    if let Some(flags) = task.status.awaited_ports().and_then(format_port_flags) {
+    if let Some(listening) = task.status.awaited_ports()
+        && let Some(flags) = format_port_flags(&service.current.spec, listening)
+    {
         return change_spec(state, service, &flags, None);
     }
 
@@ -63,15 +67,61 @@ fn return_node(node: &Node) -> Remedy {
 }
 
 /// Returns `None` unless the program listens for clients on another port than the spec names.
-fn format_port_flags(listening: &Listening) -> Option<String> {
-    if listening.open.is_empty() || !listening.only_loopback.is_empty() {
+fn format_port_flags(spec: &ServiceSpec, listening: &Listening) -> Option<String> {
+    let open = listening.open.first()?;
+    if !listening.only_loopback.is_empty() {
         return None;
     }
 
+    // Only the operator knows which of several ports serves the clients.
+    let target = if listening.open.len() == 1 { open.to_string() } else { "PORT".to_owned() };
+
     match listening.missing.published.first() {
-        Some(port) => Some(format!("--publish-rm {port} --publish-add PUBLISHED:TARGET")),
-        None => Some("--route-add HOST:PORT".to_owned()),
+        Some(wrong) => Some(format_publish_flags(spec, *wrong, &target)),
+        None => Some(format_route_flags(spec, listening, &target)),
     }
+}
+
+/// `--publish-rm` removes each port with the `wrong` target, so the flags add each of them again.
+fn format_publish_flags(spec: &ServiceSpec, wrong: u16, target: &str) -> String {
+    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+    let removed = ports
+        .filter(|port| port.protocol == PortProtocol::Tcp && port.target_port == u32::from(wrong));
+
+    let mut added = Vec::from_iter(removed.map(|port| format_port(port, target)));
+    if added.is_empty() {
+        added.push(format!("PUBLISHED:{target}"));
+    }
+    format!("--publish-rm {wrong} --publish-add {}", added.join(" --publish-add "))
+}
+
+fn format_port(port: &PortConfig, target: &str) -> String {
+    match (port.publish_mode, port.published_port) {
+        (PublishMode::Ingress, 0) => target.to_owned(),
+        (PublishMode::Ingress, published) => format!("{published}:{target}"),
+        (PublishMode::Host, 0) => format!("mode=host,target={target}"),
+        (PublishMode::Host, published) => {
+            format!("mode=host,published={published},target={target}")
+        }
+    }
+}
+
+/// `--route-add` replaces the route with the same host and path.
+fn format_route_flags(spec: &ServiceSpec, listening: &Listening, target: &str) -> String {
+    let entries = spec.labels.get(ROUTE_LABEL).map_or("", String::as_str).split(',');
+    let routes = entries.filter_map(|entry| entry.trim().parse::<RouteSpec>().ok());
+
+    let mut added = Vec::new();
+    for route in routes {
+        if route.port.is_some_and(|port| listening.missing.routed.contains(&port)) {
+            let text = format!("{}:{target}", RouteSpec { port: None, ..route });
+            added.push(quote(&text));
+        }
+    }
+    if added.is_empty() {
+        added.push(format!("HOST:{target}"));
+    }
+    format!("--route-add {}", added.join(" --route-add "))
 }
 
 /// `filter` has rejected the most nodes.

@@ -5,7 +5,8 @@ use crate::world::{START, World};
 use swarm_health::merge_nodes;
 use swarm_state::{CopyState, Object, Volume, VolumeCopy};
 use swarm_types::{
-    CauseKind, Finding, NodeState, REBOOT_LABEL, Role, TaskState, access::UserRole, causes::Filter,
+    CauseKind, Finding, NodeState, PortConfig, PublishMode, REBOOT_LABEL, ROUTE_LABEL, Role,
+    TaskState, access::UserRole, causes::Filter,
 };
 
 #[test]
@@ -115,13 +116,44 @@ fn the_action_for_a_task_follows_its_cause() {
 
 #[test]
 fn the_action_for_a_wrong_port_replaces_that_port() {
-    let mut world = World::new();
-    let web = world.add_service("shop_web", |_| {});
+    for (publish_mode, published_port, further, added) in [
+        (PublishMode::Ingress, 8080, None, "8080:80"),
+        (PublishMode::Ingress, 0, None, "80"),
+        (PublishMode::Host, 8080, None, "mode=host,published=8080,target=80"),
+        (PublishMode::Ingress, 8080, Some(9000_u16), "8080:PORT"),
+    ] {
+        let mut world = World::new();
+        let port =
+            PortConfig { target_port: 81, published_port, publish_mode, ..PortConfig::default() };
+        let web = world.add_service("shop_web", |spec| {
+            spec.endpoint_spec.get_or_insert_default().ports.push(port);
+        });
 
-    world.add_task(&web, TaskState::Starting, |task| {
-        task.record_status(swarm_fixtures::listening(81, 80, task.status.clone()), START);
+        world.add_task(&web, TaskState::Starting, |task| {
+            let mut status = swarm_fixtures::listening(81, 80, task.status.clone());
+            status.listening.as_mut().expect("the fixture sets it").open.extend(further);
+            task.record_status(status, START);
+        });
+
+        let command =
+            format!("swarm service update --publish-rm 81 --publish-add {added} shop_web");
+        assert_eq!(world.actions(11), command);
+    }
+}
+
+#[test]
+fn the_action_for_a_wrong_route_replaces_that_route() {
+    let mut world = World::new();
+    let web = world.add_service("shop_web", |spec| {
+        spec.labels.insert(ROUTE_LABEL.into(), "shop.test/api:81,shop.test:80".into());
     });
 
-    let command = "swarm service update --publish-rm 81 --publish-add PUBLISHED:TARGET shop_web";
-    assert_eq!(world.actions(11), command);
+    world.add_task(&web, TaskState::Starting, |task| {
+        let mut status = swarm_fixtures::listening(81, 80, task.status.clone());
+        let missing = &mut status.listening.as_mut().expect("the fixture sets it").missing;
+        missing.routed = std::mem::take(&mut missing.published);
+        task.record_status(status, START);
+    });
+
+    assert_eq!(world.actions(11), "swarm service update --route-add shop.test/api:80 shop_web");
 }
