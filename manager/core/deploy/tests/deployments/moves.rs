@@ -1,7 +1,7 @@
 //! Tests an ingress port or a route that moves between two services that stay.
 
 use crate::world::World;
-use swarm_types::{PortProtocol, ROUTE_LABEL, deploy::RollbackScope};
+use swarm_types::{PortProtocol, deploy::RollbackScope, is_request_label};
 
 fn deployed(file: &str) -> World {
     let mut world = World::with_proxy();
@@ -17,7 +17,7 @@ fn find_publisher(world: &World) -> Option<&str> {
 
 fn has_route(world: &World, name: &str) -> bool {
     let service = world.state.service_named(name).expect("the service exists");
-    service.current.spec.labels.contains_key(ROUTE_LABEL)
+    service.current.spec.labels.keys().any(|label| is_request_label(label))
 }
 
 #[test]
@@ -37,13 +37,19 @@ fn a_port_moves_without_a_gap_when_its_receiver_listens() {
 
 #[test]
 fn a_giver_keeps_its_route_until_the_receiver_listens() {
-    let mut world = deployed("web=1 route:shop.test:80; api=1");
+    for (old, new) in [
+        ("route:shop.test:80", "route:shop.test:81"),
+        ("traefik port-label", "traefik port-label"),
+        ("traefik port-label", "route:a.test:81"),
+    ] {
+        let mut world = deployed(&format!("web=1 {old}; api=1"));
 
-    world.start("web=2; api=late route:shop.test:81", RollbackScope::Service);
-    world.run_until(|world| !has_route(world, "web"));
+        world.start(&format!("web=2; api=late {new}"), RollbackScope::Service);
+        world.run_until(|world| !has_route(world, "web"));
 
-    assert!(world.seconds >= 60, "after {} s", world.seconds);
-    assert_eq!(world.finish(), "succeeded");
+        assert!(world.seconds >= 60, "{old} to {new}: after {} s", world.seconds);
+        assert_eq!(world.finish(), "succeeded", "{old} to {new}");
+    }
 }
 
 #[test]

@@ -6,9 +6,10 @@
 
 use super::awaited_ports::{list_fixed_ports, names_port, needs_host_port};
 use std::collections::BTreeSet;
+use swarm_routing::Rule;
 use swarm_state::{Service, Stack, StackRevision, State};
 use swarm_types::{
-    ROUTE_LABEL, ServiceSpec,
+    ProxySpec, ServiceId, ServiceSpec,
     deploy::{Outcome, ServicePhase},
 };
 
@@ -49,36 +50,60 @@ pub fn list_port_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMov
 }
 
 /// Returns the moves of routes that their giver still has, also after the deployment has failed.
+///
+/// Returns none while the proxy is off, because Traefik drops a router that two services define.
 #[must_use]
 pub fn list_route_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMove<'a>> {
+    let Some(proxy) = state.proxy() else { return Vec::new() };
     let Some(target) = find_unreached_target(state, stack) else { return Vec::new() };
-    let succeeded = stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded);
-    let last_success = succeeded.and_then(|entry| state.stacks().revision(entry.id));
 
-    let mut moves = Vec::new();
+    let mut losses = Vec::new();
     for kept in list_servers(target) {
         let Some(giver) = state.service_named(&kept.name) else { continue };
-        let mut lost = list_addresses(&giver.current.spec);
-        let remaining = list_addresses(kept);
-        lost.retain(|address| !remaining.contains(address));
-        if lost.is_empty() {
+        if giver.current.spec.labels == kept.labels {
             continue;
         }
 
-        for new in list_servers(target) {
-            // A file that undoes a failed move must not pass the route to the failed service.
-            let mut gained = list_addresses(new);
-            if let Some(former) = last_success.and_then(|revision| revision.service(&new.name)) {
-                let served = list_addresses(&former.spec);
-                gained.retain(|address| !served.contains(address));
-            }
+        let mut lost = list_addresses(&giver.current.spec, proxy);
+        let remaining = list_addresses(kept, proxy);
+        lost.retain(|address| !remaining.contains(address));
+        if !lost.is_empty() {
+            losses.push((&**giver, lost));
+        }
+    }
+    if losses.is_empty() {
+        return Vec::new();
+    }
 
-            if !gained.is_disjoint(&lost) {
+    let mut moves = Vec::new();
+    for new in list_servers(target) {
+        let gained = list_gained_addresses(state, stack, new, proxy);
+        for &(giver, ref lost) in &losses {
+            if !gained.is_disjoint(lost) {
                 moves.push(EntryPointMove { giver, receiver: &new.name });
             }
         }
     }
     moves
+}
+
+/// Returns the addresses that a giver may keep for the service with the spec `new`.
+fn list_gained_addresses(
+    state: &State,
+    stack: &Stack,
+    new: &ServiceSpec,
+    proxy: &ProxySpec,
+) -> BTreeSet<String> {
+    let mut gained = list_addresses(new, proxy);
+
+    // A file that undoes a failed move must not pass the route to the failed service.
+    let succeeded = stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded);
+    let last_success = succeeded.and_then(|entry| state.stacks().revision(entry.id));
+    if let Some(former) = last_success.and_then(|revision| revision.service(&new.name)) {
+        let served = list_addresses(&former.spec, proxy);
+        gained.retain(|address| !served.contains(address));
+    }
+    gained
 }
 
 /// Returns `None` for a rollback, which writes all its services at once.
@@ -96,17 +121,23 @@ fn list_servers(revision: &StackRevision) -> impl Iterator<Item = &ServiceSpec> 
     revision.services.iter().map(|service| &*service.spec).filter(|spec| !spec.mode.is_job())
 }
 
-/// Returns the `HOST[/PATH]` of each route, because the receiver may listen on another port.
-fn list_addresses(spec: &ServiceSpec) -> BTreeSet<&str> {
-    let Some(routes) = spec.labels.get(ROUTE_LABEL) else { return BTreeSet::new() };
+/// Returns the `HOST[/PATH]` or else the rule of each route, from `swarm.route` and from Traefik's
+/// labels. It has no port, because the receiver may listen on another one.
+fn list_addresses(spec: &ServiceSpec, proxy: &ProxySpec) -> BTreeSet<String> {
+    // A route whose middleware or target belongs to another service is closed here, but is listed.
+    let compiled = swarm_routing::compile(&[(ServiceId::from_random([0; 16]), spec)], proxy);
 
     let mut addresses = BTreeSet::new();
-    for route in routes.split(',').map(str::trim) {
-        let address = match route.rsplit_once(':') {
-            Some((address, port)) if port.parse::<u16>().is_ok() => address,
-            _ => route,
-        };
-        addresses.insert(address);
+    for route in compiled.routes {
+        // A rule may list several hosts, of which only one moves.
+        if let Rule::Any(alternatives) = route.rule {
+            for alternative in alternatives {
+                if let Rule::Host(host) = alternative {
+                    addresses.insert(host);
+                }
+            }
+        }
+        addresses.insert(route.rule_text);
     }
     addresses
 }
