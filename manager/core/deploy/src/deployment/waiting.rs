@@ -100,7 +100,7 @@ impl<'a> DeploymentView<'a> {
             ));
         }
 
-        let mut prerequisites = self.graph.prerequisites(&step.name);
+        let mut prerequisites = self.givers.list_prerequisites(&step.name, &self.graph).into_iter();
         let unmet = prerequisites.find(|(name, condition)| !self.is_met(name, *condition));
         let Some((name, condition)) = unmet else {
             // The timeout also asks for the steps that have begun.

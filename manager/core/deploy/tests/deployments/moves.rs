@@ -107,3 +107,43 @@ fn two_services_swap_their_routes() {
         assert_eq!(verdict, "succeeded", "{dependency}");
     }
 }
+
+#[test]
+fn a_giver_that_keeps_its_program_waits_for_a_receiver_that_depends_on_it() {
+    for (image, outcome, publisher) in [("late", "succeeded", "api"), ("deaf", "failed", "web")] {
+        let mut world = deployed("web=1 ingress");
+
+        world.start(&format!("web=1; api={image} ingress healthy:web"), RollbackScope::Service);
+        world.run_until(|world| world.is_finished() || find_publisher(world) != Some("web"));
+
+        assert!(world.seconds >= 60, "{image}: after {} s", world.seconds);
+        assert!(world.finish().starts_with(outcome), "{image}");
+        assert_eq!(find_publisher(&world), Some(publisher), "{image}");
+    }
+}
+
+#[test]
+fn a_receiver_that_goes_first_waits_for_the_dependencies_of_its_giver() {
+    let mut world = deployed("web=1 ingress");
+
+    world.start("db=slow; web=1 healthy:db; api=2 ingress healthy:web", RollbackScope::Service);
+    world.run_for(30);
+
+    assert_eq!(world.images(), "db=slow web=1");
+    assert_eq!(world.finish(), "succeeded");
+}
+
+#[test]
+fn a_dependency_goes_first_if_its_program_changes_or_a_job_needs_it() {
+    for file in [
+        "web=2; api=late ingress healthy:web",
+        "web=1; api=late ingress healthy:web; seed=1 job healthy:api",
+    ] {
+        let mut world = deployed("web=1 ingress");
+
+        world.start(file, RollbackScope::Service);
+
+        assert!(world.state.service_named("api").is_none(), "{file}");
+        assert_eq!(world.finish(), "succeeded", "{file}");
+    }
+}
