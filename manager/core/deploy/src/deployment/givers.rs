@@ -102,7 +102,12 @@ fn is_pending(state: &State, stack: &Stack, moved: EntryPointMove<'_>) -> bool {
     let steps = &stack.deployment.steps;
     let giver = &moved.giver.current.spec.name;
 
-    let serves = state.tasks_of_service(moved.giver.id).any(|task| task.is_running());
+    // The repair of a broken giver waits for no other service.
+    let serves = if stack.deployment.is_rollback {
+        is_settled(state, moved.giver)
+    } else {
+        state.tasks_of_service(moved.giver.id).any(|task| task.is_running())
+    };
     let is_unwritten = steps.iter().any(|step| step.name == *giver && !has_begun(step));
     let is_receiver_unready = steps.iter().any(|step| {
         step.name == moved.receiver

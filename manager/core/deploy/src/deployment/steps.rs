@@ -128,9 +128,13 @@ fn run_round<W: StackWriter>(
     let is_finished = !deployment.steps.iter().any(|step| is_open(step.phase));
     let is_due = |step: &DeploymentStep| !has_begun(step) && view.describe_wait(step).is_none();
 
-    // A rollback lets the other services finish, because nothing follows its failure.
+    // A rollback lets the other services finish, because nothing follows its failure. The giver of
+    // a failed receiver stays as it is.
+    let is_giver =
+        |step: &DeploymentStep| !has_begun(step) && view.givers.describe_wait(&step.name).is_some();
+    let has_only_givers = deployment.steps.iter().filter(|step| is_open(step.phase)).all(is_giver);
     if let Some(step) = fatal_step
-        && (is_finished || !deployment.is_rollback)
+        && (has_only_givers || !deployment.is_rollback)
     {
         // The command returns when the former spec serves again.
         let observed = view.observations.get(&*step.name);

@@ -37,12 +37,6 @@ impl<'a> DeploymentView<'a> {
         let deployment = &stack.deployment;
         let target = revision_of(state, deployment.target);
 
-        // A rollback has no order, because a broken service must not delay the repair of another
-        // one.
-        let ordered_steps: &[DeploymentStep] =
-            if deployment.is_rollback { &[] } else { &deployment.steps };
-        let ordered = ordered_steps.iter().filter_map(|step| target.service(&step.name));
-
         let observe = |step: &'a DeploymentStep| {
             let service = state.service(step.baseline?.id)?;
             Some((&*step.name, Observation::of(state, service, step.started_at)))
@@ -62,9 +56,18 @@ impl<'a> DeploymentView<'a> {
         }
 
         let creates_services = deployment.steps.iter().any(|step| step.baseline.is_none());
-        let graph =
-            DependencyGraph::new(ordered.map(|service| (&*service.spec, &service.depends_on[..])));
-        let givers = Givers::new(state, stack, &graph, &successors);
+        let services = deployment.steps.iter().filter_map(|step| target.service(&step.name));
+        let declared =
+            DependencyGraph::new(services.map(|service| (&*service.spec, &service.depends_on[..])));
+        let givers = Givers::new(state, stack, &declared, &successors);
+
+        // A rollback follows no `depends_on`, because a broken service must not delay the repair of
+        // another one.
+        let graph = if deployment.is_rollback {
+            DependencyGraph::new(std::iter::empty())
+        } else {
+            declared
+        };
 
         Self {
             graph,

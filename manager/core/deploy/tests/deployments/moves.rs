@@ -147,3 +147,48 @@ fn a_dependency_goes_first_if_its_program_changes_or_a_job_needs_it() {
         assert_eq!(world.finish(), "succeeded", "{file}");
     }
 }
+
+#[test]
+fn a_rollback_moves_a_route_back_when_its_receiver_listens() {
+    // The second file fails after the move.
+    for rest in ["", "; db=bad healthy:web"] {
+        let mut world = deployed("web=late route:shop.test:81; api=1");
+        world.deploy(&format!("web=2; api=2 route:shop.test:80{rest}"));
+        assert!(!has_route(&world, "web"), "{rest}");
+
+        world.seconds = 0;
+        world.roll_back();
+        world.run_until(|world| !has_route(world, "api"));
+
+        assert!(world.seconds >= 60, "{rest}: after {} s", world.seconds);
+        assert_eq!(world.finish(), "succeeded", "{rest}");
+    }
+}
+
+#[test]
+fn a_rollback_whose_receiver_fails_ends_with_the_giver_untouched() {
+    let mut world = World::with_proxy();
+    world.is_cured = true;
+    for file in ["web=bad route:shop.test:80; api=1", "web=2; api=2 route:shop.test:80"] {
+        assert_eq!(world.deploy(file), "succeeded");
+    }
+    world.is_cured = false;
+
+    world.roll_back();
+    let verdict = world.finish();
+
+    assert!(verdict.starts_with("failed service web"), "{verdict}");
+    assert!(has_route(&world, "api"));
+    assert_eq!(world.running("api"), ["2"]);
+}
+
+#[test]
+fn a_rollback_repairs_a_broken_giver_at_once() {
+    let mut world = deployed("web=late route:shop.test:81; api=1");
+    world.update("web=2; api=deaf route:shop.test:80");
+    world.run_for(30);
+
+    world.roll_back();
+
+    assert_eq!(world.images(), "api=1 web=late");
+}

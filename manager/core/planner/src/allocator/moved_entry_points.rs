@@ -24,6 +24,11 @@ pub struct EntryPointMove<'a> {
 /// a receiver that also needs its port in host mode.
 #[must_use]
 pub fn list_port_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMove<'a>> {
+    // Admission gives a restored service its port at once.
+    if stack.deployment.is_rollback {
+        return Vec::new();
+    }
+
     let Some(target) = find_unreached_target(state, stack) else { return Vec::new() };
 
     let mut moves = Vec::new();
@@ -96,6 +101,14 @@ fn list_gained_addresses(
 ) -> BTreeSet<String> {
     let mut gained = list_addresses(new, proxy);
 
+    // A rollback writes a broken giver with its first steps, so only one that works keeps a route.
+    if stack.deployment.is_rollback {
+        let mut steps = stack.deployment.steps.iter();
+        let has_step =
+            steps.any(|step| step.name == new.name && step.phase != ServicePhase::Skipped);
+        return if has_step { gained } else { BTreeSet::new() };
+    }
+
     // A file that undoes a failed move must not pass the route to the failed service.
     let succeeded = stack.revisions.iter().rfind(|entry| entry.api.outcome == Outcome::Succeeded);
     let last_success = succeeded.and_then(|entry| state.stacks().revision(entry.id));
@@ -106,10 +119,9 @@ fn list_gained_addresses(
     gained
 }
 
-/// Returns `None` for a rollback, which writes all its services at once.
 fn find_unreached_target<'a>(state: &'a State, stack: &Stack) -> Option<&'a StackRevision> {
     let deployment = &stack.deployment;
-    if deployment.is_rollback || deployment.outcome == Outcome::Succeeded {
+    if matches!(deployment.outcome, Outcome::Succeeded | Outcome::RolledBack) {
         return None;
     }
 
