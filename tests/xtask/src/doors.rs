@@ -299,10 +299,10 @@ mod tests {
     }
 
     #[test]
-    fn the_doors_the_gate_and_the_manual_may_name_a_release() {
+    fn the_doors_the_gate_and_markdown_may_name_a_release() {
         let line = "// Release 0.2 has stored it.";
 
-        for path in ["crates/backup/src/upgrade/mod.rs", GATE[0], TESTS[0], "docs/upgrade.md"] {
+        for path in ["crates/backup/src/upgrade/mod.rs", GATE[0], TESTS[0], "CHANGELOG.md"] {
             assert!(!names_release(path, line), "{path}");
         }
         assert!(names_release("cli/src/host/upgrade/mod.rs", line));

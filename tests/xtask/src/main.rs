@@ -11,6 +11,8 @@ mod cycles;
 mod doors;
 mod formats;
 mod helpers;
+mod links;
+mod markdown;
 mod modules;
 mod pins;
 mod profile;
@@ -24,13 +26,14 @@ mod tidy;
 use anyhow::{Result, bail, ensure};
 use std::io::Write as _;
 
-const CHECKS: [&str; 13] = [
+const CHECKS: [&str; 14] = [
     "arrows",
     "imports",
     "tidy",
     "cycles",
     "doors",
     "helpers",
+    "links",
     "protocol",
     "formats",
     "pins",
@@ -62,6 +65,7 @@ fn run_checks(names: &[&str]) -> Result<()> {
             "cycles" => cycles::check(&modules),
             "doors" => doors::check(&files)?,
             "helpers" => helpers::check(&files),
+            "links" => links::check()?,
             "protocol" => protocol::check(&files),
             "formats" => formats::check(&files)?,
             "pins" => pins::check()?,
@@ -86,6 +90,7 @@ mod tests {
             "cycles",
             "doors",
             "helpers",
+            "links",
             "protocol",
             "formats",
             "pins",

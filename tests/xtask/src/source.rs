@@ -68,8 +68,8 @@ pub(crate) fn workspace_root() -> Result<&'static Path> {
         .context("this crate is two directories below the root")
 }
 
-/// Returns the path and the content of each text file that git tracks or would add.
-pub(crate) fn text_files() -> Result<Vec<(String, String)>> {
+/// Returns the path of each file that git tracks or would add.
+pub(crate) fn list_files() -> Result<Vec<String>> {
     let root = workspace_root()?;
     let arguments = ["ls-files", "--cached", "--others", "--exclude-standard", "-z"];
     let output = Command::new("git")
@@ -79,10 +79,18 @@ pub(crate) fn text_files() -> Result<Vec<(String, String)>> {
         .context("could not run git")?;
     ensure!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
     let paths = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
-    // Reading fails for binary files, and for deleted files that are still in the index.
-    Ok(paths
-        .split('\0')
-        .filter_map(|path| Some((path.to_owned(), std::fs::read_to_string(root.join(path)).ok()?)))
+    // A deleted file may still be in the index.
+    let existing = paths.split_terminator('\0').filter(|path| root.join(path).exists());
+    Ok(existing.map(str::to_owned).collect())
+}
+
+/// Returns the path and the content of each text file that git tracks or would add.
+pub(crate) fn text_files() -> Result<Vec<(String, String)>> {
+    let root = workspace_root()?;
+    // Reading fails for binary files.
+    Ok(list_files()?
+        .iter()
+        .filter_map(|path| Some((path.clone(), std::fs::read_to_string(root.join(path)).ok()?)))
         .collect())
 }
 
