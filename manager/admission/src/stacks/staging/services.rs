@@ -269,14 +269,14 @@ impl Staging<'_> {
         }
     }
 
-    /// Whether `holder` gives its port to `claimant` only with its own step. A service that is
-    /// restored takes its port at once.
+    /// Whether `holder` gives its port to `claimant` only with its own step. A service to which a
+    /// failed deployment gives its port back takes it at once.
     fn keeps_port_for(&self, holder: ServiceId, claimant: &ServiceSpec, kind: &StackStep) -> bool {
-        if matches!(kind, StackStep::Restore(..)) {
+        let Some(stack) = self.state().stacks().named(&self.stack) else { return false };
+        if matches!(kind, StackStep::Restore(..)) && !stack.deployment.is_rollback {
             return false;
         }
 
-        let Some(stack) = self.state().stacks().named(&self.stack) else { return false };
         list_port_moves(self.state(), stack)
             .iter()
             .any(|moved| moved.giver.id == holder && moved.receiver == claimant.name)

@@ -181,6 +181,26 @@ async fn a_service_that_stays_keeps_its_ingress_port_until_the_receiver_is_ready
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rollback_moves_an_ingress_port_back_when_its_receiver_is_ready() {
+    let (world, _) = shop().await;
+    let admin = Client::admin(&world);
+    for file in [
+        "services: {a: {image: x, ports: ['8080:80']}, b: {image: x}}",
+        "services: {a: {image: y}, b: {image: y, ports: ['8080:80']}}",
+    ] {
+        deploy_request(&world, &admin, &request_of(&admin, file).await).await;
+    }
+
+    allowed(admin.post("/swarm/stacks/shop/rollback", &Value::Null).await);
+
+    assert_eq!(list_publishers(&world), ["shop_b"]);
+
+    super::plans::settle(&world).await;
+
+    assert_eq!(list_publishers(&world), ["shop_a"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_receiver_is_judged_by_a_route_that_the_giver_still_serves() {
     let (world, _) = routes::shop_with_proxy().await;
     let admin = Client::admin(&world);

@@ -24,11 +24,6 @@ pub struct EntryPointMove<'a> {
 /// a receiver that also needs its port in host mode.
 #[must_use]
 pub fn list_port_moves<'a>(state: &'a State, stack: &Stack) -> Vec<EntryPointMove<'a>> {
-    // Admission gives a restored service its port at once.
-    if stack.deployment.is_rollback {
-        return Vec::new();
-    }
-
     let Some(target) = find_unreached_target(state, stack) else { return Vec::new() };
 
     let mut moves = Vec::new();
