@@ -6,6 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use swarm_data::volumes::image_volumes::has_used_image_volume;
 use swarm_specs::predicates::{awaits_handover, is_desired, is_unplaced};
 use swarm_state::Task;
 use swarm_types::{NodeId, TaskId};
@@ -99,6 +100,7 @@ pub(crate) struct ServiceView {
     awaiting_sidecars: BTreeSet<SlotKey>,
     absences: BTreeSet<SlotKey>,
     quorum_marks: BTreeSet<SlotKey>,
+    image_volumes: BTreeSet<SlotKey>,
 }
 
 impl Default for ServiceView {
@@ -118,6 +120,7 @@ impl Default for ServiceView {
             awaiting_sidecars: BTreeSet::new(),
             absences: BTreeSet::new(),
             quorum_marks: BTreeSet::new(),
+            image_volumes: BTreeSet::new(),
         }
     }
 }
@@ -149,6 +152,8 @@ impl ServiceView {
         let has_handover = tasks.iter().any(|t| awaits_handover(t) || t.serves_after_return());
         let is_failing = tasks.last().is_some_and(|t| !t.failures.is_empty());
         let has_quorum_mark = tasks.iter().any(|t| t.held_stop().is_some() || t.ignores_quorum());
+        let has_image_volume =
+            tasks.iter().any(|t| has_used_image_volume(t) || t.image_volume_home.is_some());
         set_membership(&mut self.unplaced, key, tasks.iter().any(|t| is_unplaced(t)));
         set_membership(&mut self.failing, key, is_failing);
         set_membership(&mut self.handovers, key, has_handover);
@@ -157,6 +162,7 @@ impl ServiceView {
         set_membership(&mut self.awaiting_sidecars, key, tasks.iter().any(|t| t.awaits_sidecar()));
         set_membership(&mut self.absences, key, tasks.iter().any(|t| t.is_absent()));
         set_membership(&mut self.quorum_marks, key, has_quorum_mark);
+        set_membership(&mut self.image_volumes, key, has_image_volume);
 
         if slot.tasks.is_empty() {
             match key {
@@ -184,6 +190,11 @@ impl ServiceView {
     /// Returns a slot's tasks, oldest first.
     pub(crate) fn tasks(&self, key: SlotKey) -> &[Arc<Task>] {
         self.slot(key).map_or(&[], Slot::tasks)
+    }
+
+    /// Whether a task uses the volume of an image's `VOLUME`, or has inherited its home.
+    pub(crate) fn has_image_volumes(&self) -> bool {
+        !self.image_volumes.is_empty()
     }
 
     /// Returns the lowest number of an unoccupied slot.

@@ -50,6 +50,13 @@ pub fn image_volume_rules(state: &State, task: &Task) -> Option<ImageVolumeRules
     })
 }
 
+/// The node reports this when the writer exits at the latest, and so before a successor starts on
+/// its files.
+#[must_use]
+pub fn has_used_image_volume(task: &Task) -> bool {
+    task.status.container_status.as_ref().is_some_and(|container| container.has_image_volume)
+}
+
 /// Returns when the slot came to the task's node from another one, or zero if it never did.
 pub fn arrival_time(task: &Task) -> Timestamp {
     match task.image_volume_home.as_deref() {

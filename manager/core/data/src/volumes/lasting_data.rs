@@ -8,11 +8,12 @@
 
 use super::{
     anonymous::first_kept_mount,
+    image_volumes::has_used_image_volume,
     mount_plan::DataPlacement,
     mounts::{accepts_loss, spec_claims},
     records::VolumeRecords,
 };
-use swarm_state::{Service, State, Task};
+use swarm_state::{Service, State};
 use swarm_types::{
     ServiceSpec,
     claims::{DataClaim, Storage, is_host_path},
@@ -78,10 +79,4 @@ fn writes_own_files(claim: DataClaim<'_>) -> bool {
         // An anonymous volume counts once its slot keeps it.
         Storage::Anonymous | Storage::Device => false,
     }
-}
-
-/// The node reports this when the writer exits at the latest, and so before a successor starts on
-/// its files.
-fn has_used_image_volume(task: &Task) -> bool {
-    task.status.container_status.as_ref().is_some_and(|container| container.has_image_volume)
 }

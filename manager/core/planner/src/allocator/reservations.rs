@@ -76,9 +76,10 @@ fn find_service<'a>(state: &'a State, slot: &ServiceSlot) -> Option<&'a Arc<Serv
 
 /// Whether the slots of the service keep their addresses. The data of a sidecar counts.
 pub(crate) fn has_sticky_slots(state: &State, service: &Service) -> bool {
+    // Each new task asks, and the claims cost less than the lookup of a name.
     service.job.is_none()
-        && is_sticky(state, &service.current.spec)
         && group_claims(state, service).any(DataClaim::has_home)
+        && is_sticky(state, &service.current.spec)
 }
 
 /// Whether the successor of the task asks for the address of their slot.

@@ -11,13 +11,15 @@ use super::{
 use crate::{
     planning_pass::PlanningPass,
     sidecars::{is_sidecar_service, sidecars_of},
-    slots::SlotKey,
+    slots::{ServiceView, SlotKey},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use swarm_data::volumes::image_volumes::{arrival_time, keeps_image_volumes};
+use swarm_data::volumes::image_volumes::{
+    arrival_time, has_used_image_volume, keeps_image_volumes,
+};
 use swarm_specs::predicates::{is_live, is_on_node, is_replica, starts_first};
 use swarm_state::{Service, Task};
 use swarm_types::{NodeId, ServiceId, TaskState, anonymous_volumes::ImageVolumeHome};
@@ -28,18 +30,14 @@ pub(crate) fn record_homes(
     service: &Service,
     keys: &BTreeSet<SlotKey>,
 ) {
-    let has_sidecars = sidecars_of(pass.state, service.id).next().is_some();
-    let may_have_home =
-        |task: &Arc<Task>| has_sidecars || is_reported(task) || task.image_volume_home.is_some();
+    if !may_tasks_show_homes(pass, service) {
+        return;
+    }
 
     for &key in keys {
         // A sidecar follows its primary, and a global task has no choice.
         let SlotKey::Number(slot) = key else { continue };
         let tasks = pass.tasks(service.id, key);
-        if !tasks.iter().any(may_have_home) {
-            continue;
-        }
-
         let replicas = tasks.iter().filter(|task| !task.is_canary());
         if let Some(home) = find_last_home(pass, service, replicas)
             && pass.volumes.record_image_home(service, slot, home)
@@ -59,6 +57,10 @@ pub(super) fn inherit_homes(pass: &mut PlanningPass<'_>, id: ServiceId, tasks: &
     }
 
     let recorded = pass.volumes.image_homes(service).cloned().unwrap_or_default();
+    if recorded.is_empty() && !may_tasks_show_homes(pass, service) {
+        return;
+    }
+
     for (key, task) in tasks {
         let SlotKey::Number(slot) = *key else { continue };
 
@@ -78,6 +80,12 @@ pub(super) fn inherit_homes(pass: &mut PlanningPass<'_>, id: ServiceId, tasks: &
         pass.edit(id, *key, task.id, |task| task.image_volume_home.clone_from(&home));
         Arc::make_mut(task).image_volume_home = home;
     }
+}
+
+/// Spares a service without such volumes a look at each slot.
+fn may_tasks_show_homes(pass: &PlanningPass<'_>, service: &Service) -> bool {
+    let has_sidecars = sidecars_of(pass.state, service.id).next().is_some();
+    has_sidecars || pass.views.get(&service.id).is_some_and(ServiceView::has_image_volumes)
 }
 
 /// Takes tasks of one slot, oldest first.
@@ -110,7 +118,7 @@ fn find_last_home<'t>(
 
 /// Whether the task or one of its sidecars runs on a kept volume, or has written in one.
 fn uses_image_volume(pass: &PlanningPass<'_>, task: &Task) -> bool {
-    if is_reported(task) {
+    if has_used_image_volume(task) {
         return true;
     }
 
@@ -118,11 +126,7 @@ fn uses_image_volume(pass: &PlanningPass<'_>, task: &Task) -> bool {
     sidecars_of(pass.state, service)
         .filter_map(|sidecar| pass.views.get(&sidecar.id))
         .flat_map(|view| view.tasks(SlotKey::Primary(task.id)))
-        .any(|sidecar| is_reported(sidecar))
-}
-
-fn is_reported(task: &Task) -> bool {
-    task.status.container_status.as_ref().is_some_and(|status| status.has_image_volume)
+        .any(|sidecar| has_used_image_volume(sidecar))
 }
 
 /// Places the tasks whose home can run them, or lets them wait for their predecessor there. Returns
