@@ -181,7 +181,9 @@ impl MountNeed<'_> {
             // A bind, network storage and shared data may be of any size, so they need the label.
             // `--compose` writes it for the binds of the project.
             _ if is_included => Backup,
-            Some(Storage::Bind) if is_host_path(&mount.source) => Gap(CoverageGap::Host),
+            Some(Storage::Bind) if !is_external && is_host_path(&mount.source) => {
+                Gap(CoverageGap::Host)
+            }
             Some(Storage::Network | Storage::Plugin) => Gap(CoverageGap::External),
             _ if is_external => Gap(CoverageGap::External),
             Some(Storage::Bind) => Gap(CoverageGap::Bind),
@@ -295,5 +297,34 @@ fn find_image_gap(
         Some(saved) => saved.only_on_worker.clone().map(CoverageGap::WorkerImage),
         None if was_searched => Some(CoverageGap::Registry),
         None => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn network_storage_at_a_path_of_the_host_is_an_omission() {
+        let mount = Mount {
+            kind: MountType::Bind,
+            source: "/var/log".into(),
+            target: "/logs".into(),
+            ..Mount::default()
+        };
+
+        for (is_exempt, gap) in [(false, CoverageGap::Host), (true, CoverageGap::External)] {
+            let need = MountNeed {
+                mount: &mount,
+                labels: &Labels::default(),
+                has_name: true,
+                is_exempt,
+                is_special_file: false,
+                is_bound_volume: false,
+            };
+
+            let is_expected = need.judge() == Some(BackupDemand::Gap(gap));
+            assert!(is_expected, "is_exempt: {is_exempt}");
+        }
     }
 }
