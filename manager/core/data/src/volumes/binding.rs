@@ -7,6 +7,7 @@ mod by_files;
 
 use super::{
     copy_backup::backup_of,
+    global_users::find_global_user,
     missing_data::{advise_restore, find_blocking_restore, find_missing_data, find_restored_mount},
     mount_plan::DataPlacement,
     mounts::{
@@ -248,7 +249,10 @@ impl VolumeRecords<'_> {
             volumes.iter().filter(|volume| owner.is_some() || !is_bind_path(&volume.name));
         for volume in claimed {
             if let Some(obstacle) = self.obstacle(volume, node) {
-                return Binding::Blocked(obstacle);
+                return Binding::Blocked(match owner {
+                    Some(_) => obstacle,
+                    None => obstacle.for_global_task(),
+                });
             }
             if binding.home().is_some()
                 && let Some(obstacle) = self.find_damage(volume, node)
@@ -712,10 +716,22 @@ impl SlotRequest<'_, '_> {
             _ => {
                 let named = allowed.iter().take(NAMED_NODES_MAX);
                 let hosts = BTreeSet::from_iter(named.map(|(_, copy)| copy.hostname.as_str()));
+
+                // An adoption replaces no copy of a global service.
+                let has_global_user = allowed.iter().any(|(node, _)| {
+                    find_global_user(self.records.state, &volume.name, *node).is_some()
+                });
+                let means = if has_global_user {
+                    "a constraint".to_owned()
+                } else {
+                    format!("a constraint, or with `swarm volume adopt {} NODE`", volume.name)
+                };
+
                 Err(VolumeObstacle::Ambiguous {
                     volume: volume.name.clone(),
                     count: allowed.len(),
                     hosts: Vec::from_iter(hosts).join(", "),
+                    means,
                 })
             }
         }

@@ -7,6 +7,7 @@
 use super::{
     copy_backup::backup_of,
     global_copies::{GLOBAL_SLOT, find_global_owner, require_replaceable},
+    global_users::find_sole_global_user,
     members::MemberVolume,
     mounts::{slot_data, volume_users},
     records::{VolumeRecords, release_slot},
@@ -54,6 +55,12 @@ pub enum VolumeError {
          so no other copy takes its place: omit --from"
     )]
     GlobalSource { volume: String, service: String },
+    #[error(
+        "each node has its own volume {volume} for the global service {service}, \
+         so no other copy takes its place: to choose the copy for another service, \
+         give that service a constraint on node.hostname"
+    )]
+    GlobalName { volume: String, service: String },
     #[error(
         "node {node} has its own volume {volume} for the global service {service}: \
          get the files of another node with `--as NEW_VOLUME`"
@@ -455,6 +462,21 @@ pub(super) fn find_replaced_copies(
     };
 
     replaced.retain(|node| *node != target.id());
+
+    // The copies of a global service stay current. Only a source that is gone can be replaced.
+    let find_owner = |node: NodeId| {
+        let is_given_up = !from.is_empty() && is_node_gone(state, node);
+        if is_given_up { None } else { find_sole_global_user(state, volume, node) }
+    };
+
+    // No slot would change its copy, so a waiting task would still find several.
+    let transfers_no_slot = used_copies == 0 || !from.is_empty();
+    if transfers_no_slot && let Some(service) = replaced.iter().find_map(|node| find_owner(*node)) {
+        let service = service.to_owned();
+        return Err(VolumeError::GlobalName { volume: name.to_owned(), service });
+    }
+
+    replaced.retain(|node| find_owner(*node).is_none());
     Ok(replaced)
 }
 

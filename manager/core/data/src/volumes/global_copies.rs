@@ -9,7 +9,8 @@
 
 use super::{
     commands::VolumeError,
-    mounts::{group_users, mounting_tasks, slot_mounts},
+    global_users::find_global_user,
+    mounts::{group_users, mounting_tasks},
     users::UserIndex,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -17,22 +18,16 @@ use swarm_specs::predicates::{is_live, is_node_gone};
 use swarm_state::{CopyState, State, Task};
 use swarm_types::NodeId;
 
-/// The slot of every task of a global service. Its node tells it from the others.
-pub(crate) const GLOBAL_SLOT: u64 = 0;
+pub(crate) use super::global_users::GLOBAL_SLOT;
 
 /// Returns a global service that mounts the name on `node`. `None` also if a service with slots
 /// claims that name, because its data has one home.
 #[must_use]
 pub fn find_global_owner<'a>(state: &'a State, name: &str, node: NodeId) -> Option<&'a str> {
-    let owner = state.services().find(|service| {
-        service.current.spec.mode.is_global()
-            && slot_mounts(state, service.current.template, GLOBAL_SLOT, Some(node))
-                .iter()
-                .any(|mount| mount.name == name)
-    })?;
+    let owner = find_global_user(state, name, node)?;
 
     let is_claimed = !UserIndex::new(state).of(name).is_empty();
-    if is_claimed { None } else { Some(owner.current.spec.name.as_str()) }
+    if is_claimed { None } else { Some(owner) }
 }
 
 /// Returns the tasks of global services that mount the name on `node`, including the ended ones.

@@ -21,7 +21,7 @@
 //!
 //! `anonymous` adds the volumes that no spec names, and `anonymous_records` learns them from the
 //! nodes. `lasting_data` says whether a service has any data. `global_copies` finds the data that
-//! belongs to a node, and not to a slot.
+//! belongs to a node, and not to a slot, and `global_users` the service that has it.
 //!
 //! Invariants:
 //! - A task and the record of its data are placed in one batch. If it leaves data behind, that
@@ -46,6 +46,7 @@ mod copy_backup;
 pub mod departures;
 mod first_start;
 pub mod global_copies;
+mod global_users;
 pub mod image_volumes;
 mod lasting_data;
 pub mod members;

@@ -35,6 +35,11 @@ pub enum VolumeObstacle {
     )]
     OutdatedReplica { volume: String, host: String, command: &'static str },
     #[error(
+        "volume {volume} has an outdated copy on node {host}: \
+         let this task continue on its files with `swarm volume forget --node {host} {volume}`"
+    )]
+    OutdatedGlobalCopy { volume: String, host: String },
+    #[error(
         "volume {volume} has a newer copy on node {host}: \
          `swarm doctor` tells how to return to it or to give it up"
     )]
@@ -90,13 +95,24 @@ pub enum VolumeObstacle {
          {advice}"
     )]
     Scattered { volume: String, host: String, other: String, other_host: String, advice: Box<str> },
-    #[error(
-        "volume {volume} is on {count} nodes ({hosts}): \
-         choose one with a constraint, or with `swarm volume adopt {volume} NODE`"
-    )]
-    Ambiguous { volume: String, count: usize, hosts: String },
+    #[error("volume {volume} is on {count} nodes ({hosts}): choose one with {means}")]
+    Ambiguous { volume: String, count: usize, hosts: String, means: String },
     #[error("volume {volume} is on {COPIES_MAX} nodes: add {{{{.Task.Slot}}}} to its name")]
     TooManyCopies { volume: String },
+}
+
+impl VolumeObstacle {
+    /// Returns the obstacle with the advice for a global task. That task has its node while it
+    /// waits, so `volume rm` is refused. An adoption would replace the copies of other tasks.
+    pub(super) fn for_global_task(self) -> Self {
+        match self {
+            Self::OutdatedCopy { volume, host, .. }
+            | Self::OutdatedReplica { volume, host, .. } => {
+                Self::OutdatedGlobalCopy { volume, host }
+            }
+            other => other,
+        }
+    }
 }
 
 /// Returns the advice for two volumes of one task, each given with the node of its copy.

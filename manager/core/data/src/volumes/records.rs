@@ -5,6 +5,7 @@
 //! `db.1` has left it.
 
 use super::{
+    global_users::find_sole_global_user,
     mount_plan::DataPlacement,
     mounts::{
         accepts_loss, awaits_volumes, is_sticky, lasting_slot, own_data, owner_of, slot_claims,
@@ -508,6 +509,7 @@ impl<'a> VolumeRecords<'a> {
         let has_data = |home: NodeId| {
             volume.copies[&home].state == CopyState::InUse
                 && !self.belongs_to_host(&volume.name, home)
+                && find_sole_global_user(self.state, volume, home).is_none()
         };
         let (rank, home) =
             homes.iter().copied().filter(|(_, home)| *home != node && has_data(*home)).min()?;

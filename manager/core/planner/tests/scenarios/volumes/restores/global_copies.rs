@@ -20,6 +20,12 @@ fn beside_stopped_database(edit: impl FnOnce(&mut ServiceSpec)) -> World {
     world
 }
 
+/// `db` finds the copies of the global service `agent` on three nodes.
+fn beside_waiting_database() -> World {
+    let world = World::with_nodes(3).global_with("agent", mount("data"));
+    searched(world.service_with("db", 1, mount("data")), &["n1", "n2", "n3"])
+}
+
 fn refusal_on_n1() -> String {
     VolumeError::GlobalUser { service: "agent".into(), node: "n1".into() }.to_string()
 }
@@ -107,6 +113,63 @@ fn the_advised_constraint_or_a_dead_node_frees_the_copy_of_a_global_task() {
         let record = world.state.volumes().named("data").unwrap();
         assert_eq!(record.state_on(world.node_id("n1")), Some(CopyState::Kept));
     }
+}
+
+#[test]
+fn only_a_constraint_chooses_among_the_copies_of_a_global_service() {
+    let mut world = beside_waiting_database();
+    world.update("agent", constrain(&["node.hostname==n2"]));
+    world.settle_for(30);
+
+    let reason = location(&mut world, "db.1");
+    assert!(reason.ends_with("choose one with a constraint"), "{reason}");
+
+    for source in ["", "n1"] {
+        let adopted = adopt_volume(&world.state, "data", world.node("n2"), source, world.now);
+        let refusal = VolumeError::GlobalName { volume: "data".into(), service: "agent".into() };
+        assert_eq!(adopted.unwrap_err(), refusal);
+    }
+}
+
+#[test]
+fn a_slot_neither_leaves_nor_replaces_the_other_copies_of_a_global_service() {
+    let mut world = beside_waiting_database();
+
+    world.update("db", constrain(&["node.hostname==n2"]));
+    world.settle_for(30);
+    assert_eq!(location(&mut world, "db.1"), "n2");
+
+    let adoption = adopt_volume(&world.state, "data", world.node("n2"), "", world.now).unwrap();
+    world.commit(Actor::Operator, adoption);
+
+    let record = world.state.volumes().named("data").unwrap();
+    for node in ["n1", "n3"] {
+        let copy = &record.copies[&world.node_id(node)];
+        assert_eq!(copy.state, CopyState::InUse);
+        assert!(copy.left_by.is_none());
+    }
+}
+
+#[test]
+fn the_advised_command_starts_a_global_task_on_its_kept_copy() {
+    let mut world = searched(World::with_nodes(1).service_with("db", 1, mount("data")), &[]);
+    world.scale("db", 0);
+    world.settle_for(30);
+
+    let mut record = swarm_state::Volume::clone(world.state.volumes().named("data").unwrap());
+    let copy = record.copies.get_mut(&world.node_id("n1")).unwrap();
+    copy.state = CopyState::Kept;
+    copy.slots.clear();
+    world.commit(Actor::Operator, vec![Change::update(Object::Volume(Arc::new(record)))]);
+
+    let mut world = world.global_with("agent", mount("data")).settled();
+    let reason = location(&mut world, "agent.n1");
+    assert!(reason.ends_with("`swarm volume forget --node n1 data`"), "{reason}");
+
+    let changes = forget_volume(&world.state, "data", "n1", world.now).unwrap();
+    world.commit(Actor::Operator, changes);
+
+    assert_eq!(location(&mut world, "agent.n1"), "n1");
 }
 
 #[test]
