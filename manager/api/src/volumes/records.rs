@@ -16,7 +16,7 @@ use swarm_data::volumes::{
     require_known_age, require_not_older, volume_uses, warn_of_cut_off_node,
     warn_of_forgotten_writer,
 };
-use swarm_nodes::streams::volumes::{list_volumes, name_filters};
+use swarm_nodes::streams::volumes::list_volumes;
 use swarm_planner::{
     orchestrator::predict_file_losses,
     volume_moves::{add_tie_return, cancel_move, start_move},
@@ -212,7 +212,7 @@ async fn require_volume_on_node(context: &Context, request: &ApiRequest) -> ApiR
     }
     let Ok(streams) = streams(context) else { return Ok(()) };
 
-    let filters = name_filters(std::slice::from_ref(name));
+    let filters = filters_for_any_driver(name);
     let response = timeout(NODE_TIMEOUT, list_volumes(streams, node, &filters, false)).await;
     let Ok(Ok(volumes)) = response else { return Ok(()) };
 
@@ -227,6 +227,12 @@ async fn require_volume_on_node(context: &Context, request: &ApiRequest) -> ApiR
     Ok(())
 }
 
+/// Returns the engine's filters for the volumes whose names contain `name`. An engine has one volume
+/// of a name, and that may be a plugin's.
+fn filters_for_any_driver(name: &str) -> String {
+    serde_json::json!({"name": [name]}).to_string()
+}
+
 fn parse_slot(text: &str) -> Option<(&str, u64)> {
     let (service, slot) = text.rsplit_once('.')?;
     swarm_types::validate::check_service_name(service).ok()?;
@@ -235,4 +241,14 @@ fn parse_slot(text: &str) -> Option<(&str, u64)> {
 
 fn optional_node<'a>(view: &'a View, name: &str) -> Result<Option<&'a Node>, ApiError> {
     Ok(if name.is_empty() { None } else { Some(resolve::node(view, name)?) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::filters_for_any_driver;
+
+    #[test]
+    fn an_adoption_asks_the_node_for_the_name_under_any_driver() {
+        assert_eq!(filters_for_any_driver("pv"), r#"{"name":["pv"]}"#);
+    }
 }
