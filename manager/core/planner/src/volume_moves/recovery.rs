@@ -148,16 +148,19 @@ enum RecoveryStep<'a> {
 }
 
 /// Why a copy is not back yet. Each text continues `volume NAME`.
+///
+/// An adoption names both nodes by their ids, because the restoring host often has the name of the
+/// former one.
 #[derive(Debug, thiserror::Error)]
 enum RecoveryObstacle<'a> {
     #[error("is on node {host}, which may still return: wait, or run `swarm node rm --force {id}`")]
     NodeMayReturn { host: &'a str, id: NodeId },
     #[error(
         "was on node {host}, and has no backup: \
-         copy its files and run `swarm volume adopt --from {host} {name} NODE`, \
+         copy its files and run `swarm volume adopt --from {id} {name} NODE_ID`, \
          or start empty with `swarm volume forget --node {host} {name}`"
     )]
-    NoBackup { host: &'a str, name: &'a str },
+    NoBackup { host: &'a str, id: String, name: &'a str },
     #[error(
         "was on node {host}: restore its backup with `{command}`, \
          or start empty with `swarm volume forget --node {host} {name}`"
@@ -165,10 +168,10 @@ enum RecoveryObstacle<'a> {
     AwaitsOperator { host: &'a str, name: &'a str, command: String },
     #[error(
         "was on node {host}, in storage that no restore writes: if a node has its files, run \
-         `swarm volume adopt --from {host} {name} NODE`; to get them there, run `{command}` and \
+         `swarm volume adopt --from {id} {name} NODE_ID`; to get them there, run `{command}` and \
          copy them; or start empty with `swarm volume forget --node {host} {name}`"
     )]
-    External { host: &'a str, name: &'a str, command: String },
+    External { host: &'a str, id: String, name: &'a str, command: String },
     #[error(
         "was on node {host}, and the replica on node {survivor} is newer than the backup: \
          start this member empty with `swarm volume forget --node {host} {name}`"
@@ -282,9 +285,9 @@ impl<'a> MissingCopy<'a> {
         }
 
         let obstacle = match format_restore_command(state, name, home) {
-            None => RecoveryObstacle::NoBackup { host, name },
+            None => RecoveryObstacle::NoBackup { host, id: home.short().to_owned(), name },
             Some(command) if backup_of(state, name, home).is_some_and(|own| own.is_external()) => {
-                RecoveryObstacle::External { host, name, command }
+                RecoveryObstacle::External { host, id: home.short().to_owned(), name, command }
             }
             // The operator has cancelled the restore, or scaling has removed the slot.
             Some(command)

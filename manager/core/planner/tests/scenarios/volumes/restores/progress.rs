@@ -142,3 +142,17 @@ fn the_wait_for_a_former_node_omits_a_volume_without_a_task() {
 
     assert_eq!(list_states(&mut world), "data awaits former node, spare unused");
 }
+
+#[test]
+fn the_advice_to_adopt_names_the_nodes_by_their_ids() {
+    let world = saved(World::with_nodes(1));
+    let world = world.service_with("db", 1, sticky("data")).settled();
+    let former = world.node_id("n1");
+
+    let mut world = restored_with(world, FormerHosts::Gone);
+    world.add_node("n2");
+
+    let missing = list_missing_data(&world.state, world.now, &mut world.ids);
+    let command = format!("`swarm volume adopt --from {} data NODE_ID`", former.short());
+    assert!(missing[0].message.contains(&command), "{missing:?}");
+}
