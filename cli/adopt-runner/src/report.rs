@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_adopt::{ContainerPlan, Handover, PayloadPlan, Plan, ServicePlan, VolumePlan};
 use swarm_console::error::CliResult;
 use swarm_console::output::{escape_control, print};
-use swarm_hosts::maintenance::describe_lost_failovers;
+use swarm_hosts::maintenance::describe_adopted_failovers;
 use swarm_template::align_tabs;
 use swarm_types::{NetworkCreate, Node, NodeId};
 
@@ -60,13 +60,13 @@ fn list_lost_failovers(plan: &Plan) -> String {
     let pending = plan.services().filter(|service| !plan.moved.contains(&service.docker_id));
     let specs = Vec::from_iter(pending.map(|service| &service.spec));
 
-    let lines = describe_lost_failovers(&specs, plan.nodes.len());
+    let lines = describe_adopted_failovers(&specs, plan.nodes.len());
     if lines.is_empty() {
         return String::new();
     }
 
     let text: String = lines.iter().map(|line| one_line(line) + "\n").collect();
-    format!("{text}Set the label after the adoption.\n\n")
+    format!("{text}Run such a command after the adoption.\n\n")
 }
 
 fn node_row(node: &Node, action: Option<&String>) -> [String; 4] {

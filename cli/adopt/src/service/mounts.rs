@@ -7,21 +7,14 @@ use crate::plan::Handover;
 use std::{collections::BTreeSet, path::Path};
 use swarm_types::{
     Mount, MountType,
+    claims::is_host_path,
     volumes::{TIED_LABEL, expand_source},
 };
 
 pub(crate) const AGENT_SOCKET: &str = "/run/swarm/swarm.sock";
-/// Every host has these. Any other path may be missing on another node, even one without data, such
-/// as a socket.
-const SYSTEM_PATHS: [&str; 7] = [
-    AGENT_SOCKET,
-    "/etc/localtime",
-    "/etc/timezone",
-    "/etc/hostname",
-    "/usr/share/zoneinfo",
-    "/proc",
-    "/sys",
-];
+/// Every host has these, and the paths of [`is_host_path`]. Any other path may be missing on another
+/// node, even one without data, such as a socket.
+const SYSTEM_PATHS: [&str; 5] = [AGENT_SOCKET, "/etc/localtime", "/etc/timezone", "/proc", "/sys"];
 
 pub(crate) fn is_docker_socket(source: &str) -> bool {
     ["/var/run/docker.sock", "/run/docker.sock"].map(Path::new).contains(&Path::new(source))
@@ -139,7 +132,8 @@ fn plan_bind(draft: &mut ServiceDraft, mount: &mut Mount) {
         ));
     }
 
-    if !SYSTEM_PATHS.iter().any(|path| Path::new(&mount.source).starts_with(path)) {
+    let is_of_system = SYSTEM_PATHS.iter().any(|path| Path::new(&mount.source).starts_with(path));
+    if !is_of_system && !is_host_path(&mount.source) {
         stay_on_current_nodes(draft, &mount.source);
     }
 }

@@ -115,6 +115,17 @@ fn binds_and_shared_storage_become_constraints() {
 }
 
 #[test]
+fn a_bind_of_a_path_that_each_host_has_ties_no_service() {
+    let world = |source| World::new().service("app", 1, mount("bind", source)).running(1, 2);
+
+    for source in ["/var/log", "/var/log/", "/tmp", "/etc/hostname", "/usr/share/zoneinfo/UTC"] {
+        assert_eq!(world(source).constraints("app"), "", "{source}");
+        assert!(!world(source).planned("app").spec.labels.contains_key("swarm.volume.tied"));
+    }
+    assert_eq!(world("/var/log/shop").constraints("app"), "node.hostname==h2");
+}
+
+#[test]
 fn only_a_single_task_can_keep_its_anonymous_volume() {
     let name = "a".repeat(64);
     let world = |replicas| {

@@ -5,11 +5,12 @@
 //! volume when its host died. It now waits for that host, unless a label frees it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use swarm_client::quote;
 use swarm_types::{
     Release, STACK_LABEL, ServiceSpec,
     claims::DataClaim,
     sidecar::primary_name,
-    volumes::{STICKY_LABEL, sticky_label},
+    volumes::{STICKY_LABEL, TIED_LABEL, has_tied_label, sticky_label},
 };
 
 /// Whether the installation of the version `package` brings the waits to hosts with these versions.
@@ -24,6 +25,20 @@ pub fn introduces_waits<'a>(mut versions: impl Iterator<Item = &'a str>, package
 /// Returns the lines of the list, or none if each service keeps its behaviour.
 #[must_use]
 pub fn describe_lost_failovers(specs: &[&ServiceSpec], node_count: usize) -> Vec<String> {
+    describe_waits(specs, &[], node_count)
+}
+
+/// Like [`describe_lost_failovers`], for the specs that an adoption plans. Also lists the services
+/// that it ties to their nodes with a constraint, because Docker has started them on any node.
+#[must_use]
+pub fn describe_adopted_failovers(specs: &[&ServiceSpec], node_count: usize) -> Vec<String> {
+    let (tied, others): (Vec<&ServiceSpec>, Vec<&ServiceSpec>) =
+        specs.iter().copied().partition(|spec| has_tied_label(&spec.labels));
+
+    describe_waits(&others, &tied, node_count)
+}
+
+fn describe_waits(specs: &[&ServiceSpec], tied: &[&ServiceSpec], node_count: usize) -> Vec<String> {
     if node_count < 2 {
         return Vec::new();
     }
@@ -46,7 +61,7 @@ pub fn describe_lost_failovers(specs: &[&ServiceSpec], node_count: usize) -> Vec
             has_stack |= owner.labels.contains_key(STACK_LABEL);
         }
     }
-    if sources.is_empty() {
+    if sources.is_empty() && tied.is_empty() {
         return Vec::new();
     }
 
@@ -61,10 +76,35 @@ pub fn describe_lost_failovers(specs: &[&ServiceSpec], node_count: usize) -> Vec
             "    swarm service update --detach --label-add {STICKY_LABEL}=false {service}"
         ));
     }
+    for spec in tied {
+        lines.extend(describe_tie(spec));
+        has_stack |= spec.labels.contains_key(STACK_LABEL);
+    }
     if has_stack {
         lines.push("For a service of a stack, also put the label into `deploy.labels`.".to_owned());
     }
     lines
+}
+
+/// An adoption ties only a service that could run on several nodes, and Docker has no operator `in`.
+/// So each constraint of these two forms is the adoption's.
+fn describe_tie(spec: &ServiceSpec) -> [String; 2] {
+    let is_tie = |constraint: &&String| {
+        ["node.hostname==", "node.hostname in "].iter().any(|form| constraint.starts_with(form))
+    };
+    let placement = spec.task_template.placement.iter();
+    let ties = placement.flat_map(|placement| &placement.constraints).filter(is_tie);
+    let removals = Vec::from_iter(ties.map(|tie| format!("--constraint-rm {}", quote(tie))));
+
+    let service = &spec.name;
+    [
+        format!("  {service} gets a constraint. To let it start elsewhere without its files:"),
+        format!(
+            "    swarm service update --detach {} --label-rm {TIED_LABEL} \
+             --label-add {STICKY_LABEL}=false {service}",
+            removals.join(" ")
+        ),
+    ]
 }
 
 /// Whether a constraint allows only one node, so that the service has never failed over.
@@ -123,6 +163,26 @@ mod tests {
             assert!(describe_lost_failovers(&[&spec], 3).is_empty(), "{spec:?}");
         }
         assert!(describe_lost_failovers(&[&traefik()], 1).is_empty());
+    }
+
+    #[test]
+    fn only_an_adoption_lists_a_tied_service_with_the_command_that_unties_it() {
+        let mut spec = traefik();
+        spec.labels.extend([(TIED_LABEL.into(), "true".into())]);
+        spec.task_template.placement.get_or_insert_default().constraints =
+            vec!["node.role==worker".into(), "node.hostname==h2".into()];
+
+        let lines = describe_adopted_failovers(&[&spec], 3);
+
+        assert_eq!(
+            lines[1..],
+            [
+                "  traefik gets a constraint. To let it start elsewhere without its files:",
+                "    swarm service update --detach --constraint-rm 'node.hostname==h2' \
+                 --label-rm swarm.volume.tied --label-add swarm.volume.sticky=false traefik",
+            ]
+        );
+        assert!(describe_lost_failovers(&[&spec], 3).is_empty());
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod reboot;
 mod versions;
 
 pub use drain::{DrainEffects, DrainOutcome, DrainPolicy, TaskMove};
-pub use failover::{describe_lost_failovers, introduces_waits};
+pub use failover::{describe_adopted_failovers, describe_lost_failovers, introduces_waits};
 pub use members::{
     Member, MemberError, RoleOrder, check_removal, check_restart, check_restarts, select_members,
     sort_members,
