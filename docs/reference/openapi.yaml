@@ -6410,7 +6410,7 @@ components:
       - Runs
       type: object
     ServiceCounts:
-      description: A service is healthy here unless it is down or degraded.
+      description: A service is healthy here unless it is down, is degraded, or waits with no ready task.
       properties:
         Healthy:
           minimum: 0

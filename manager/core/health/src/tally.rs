@@ -225,6 +225,21 @@ impl ServiceTally {
         }
     }
 
+    /// Whether a sum over services counts this one as healthy. A start or an update may still
+    /// succeed, but until a task is ready, the service serves nobody.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        match self.health {
+            Health::Down | Health::Degraded => false,
+            Health::Updating | Health::Starting => self.running > 0,
+            Health::Healthy
+            | Health::Scheduled
+            | Health::Suspended
+            | Health::Complete
+            | Health::Stopped => true,
+        }
+    }
+
     /// Whether the service is global, and no node has a task of it.
     pub(crate) fn lacks_node(&self, service: &Service) -> bool {
         service.current.spec.mode.is_global() && service.schedule.is_none() && self.desired == 0

@@ -2,7 +2,6 @@
 
 use crate::{Inputs, NaturalOrder, Page, nodes::Capacities, services::ServiceRow};
 use serde::Serialize;
-use swarm_health::Health;
 use swarm_types::NodeState;
 
 const UPDATES_MAX: usize = 10;
@@ -36,7 +35,7 @@ struct ManagerCounts {
     reachable: usize,
 }
 
-/// A service is healthy here unless it is down or degraded.
+/// A service is healthy here unless it is down, is degraded, or waits with no ready task.
 #[derive(Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct ServiceCounts {
@@ -63,8 +62,7 @@ pub fn build(inputs: &Inputs<'_>) -> Overview {
     let reachable = managers.iter().filter(|manager| manager.is_reachable).count();
 
     let services = view.services();
-    let healthy =
-        tally.services.values().filter(|service| service.health > Health::Degraded).count();
+    let healthy = tally.services.values().filter(|service| service.is_healthy()).count();
     let desired = services
         .iter()
         .map(|service| tally.services[&service.id].expected(service))

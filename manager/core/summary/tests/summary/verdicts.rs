@@ -4,7 +4,7 @@
 use crate::world::{World, columns, replicas};
 use serde_json::{Value, json};
 use swarm_health::{ProgressQuery, Selection};
-use swarm_summary::services;
+use swarm_summary::{overview, services};
 use swarm_types::{
     Severity, Timestamp,
     deploy::{ProgressCause, ServicePhase, ServiceProgress},
@@ -144,4 +144,21 @@ fn a_global_service_without_a_node_is_down_once_its_verdict_fails() {
 
     last.assert_agreement("global");
     assert_eq!((last.has_failed(), last.health.as_str()), (true, "down"), "{last:?}");
+}
+
+#[test]
+fn the_overview_counts_no_service_without_a_ready_task_as_healthy() {
+    for image in ["wrong-port", "hang", "huge"] {
+        let mut world = World::with_nodes(1);
+        world.deploy("api", "app", spec_of("app"));
+        world.deploy("idle", "app", replicas(0));
+        world.run(10);
+
+        world.deploy("web", image, spec_of(image));
+
+        world.advance(SECONDS, |world| {
+            let page = world.get(|inputs, _| Ok(overview::build(inputs)), "");
+            assert_eq!(page["Services"], json!({"Total": 3, "Healthy": 2}), "{image}");
+        });
+    }
 }
