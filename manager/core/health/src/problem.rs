@@ -3,7 +3,7 @@
 use crate::{
     reasons::to_sentence,
     reference::Reference,
-    repair::{Remedy, Repair},
+    repair::{Remedy, Repair, complete_advice},
 };
 use serde::Serialize;
 use std::{collections::BTreeMap, time::Duration};
@@ -177,7 +177,7 @@ impl Problem {
         self.parts.into_iter().map(|part| Finding { since: Some(self.since), ..part }).collect()
     }
 
-    /// Returns one line for the whole problem.
+    /// Returns one line for the whole problem, with its command.
     #[must_use]
     pub fn into_finding(self) -> Finding {
         let title = match self.title.strip_prefix("The ") {
@@ -191,7 +191,8 @@ impl Problem {
             message = format!("{message}. The health check printed: {}", self.health_output);
         }
 
-        let finding = Finding::warning(&self.check, message, self.advice.trim_end_matches('.'));
+        let advice = complete_advice(&message, self.advice.trim_end_matches('.'), &self.command);
+        let finding = Finding::warning(&self.check, message, advice);
         Finding {
             severity: self.severity,
             node_id: self.node,

@@ -174,6 +174,24 @@ impl Remedy {
     }
 }
 
+/// Returns the advice for a line of the doctor, which has no field for the command of its problem.
+/// The line then names the command once. Neither `advice` nor the result ends with a period.
+pub(crate) fn complete_advice(message: &str, advice: &str, command: &str) -> String {
+    let without_comment = command.split_once(" # ").map_or(command, |(start, _)| start);
+    let is_named = message.contains(without_comment) || advice.contains(without_comment);
+    if is_named || without_comment == "swarm doctor" {
+        return advice.to_owned();
+    }
+
+    // For example, the advice quotes `swarm stack deploy` without its arguments.
+    let mut quoted = advice.split('`').skip(1).step_by(2);
+    match quoted.find(|text| command.starts_with(&format!("{text} "))) {
+        Some(start) => advice.replacen(&format!("`{start}`"), &format!("`{command}`"), 1),
+        None if advice.is_empty() => format!("Command: `{command}`"),
+        None => format!("{advice}. Command: `{command}`"),
+    }
+}
+
 /// Makes one word for a shell. An admin copies the command, while a deployer chooses the path of a
 /// bind, and a node its host name. Admission restricts the names of services, secrets and users.
 pub(crate) fn quote(text: &str) -> String {
@@ -187,4 +205,35 @@ pub(crate) fn quote(text: &str) -> String {
 fn is_plain_word(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@=+,".contains(&byte);
     !text.is_empty() && text.bytes().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::complete_advice;
+
+    #[test]
+    fn the_advice_gets_a_command_that_it_lacks() {
+        let command = "swarm stack deploy -c FILE shop";
+
+        for (advice, expected) in [
+            ("", "Command: `swarm stack deploy -c FILE shop`"),
+            ("Correct the port", "Correct the port. Command: `swarm stack deploy -c FILE shop`"),
+            ("Run `swarm stack deploy` again", "Run `swarm stack deploy -c FILE shop` again"),
+        ] {
+            assert_eq!(complete_advice("a fault", advice, command), expected);
+        }
+    }
+
+    #[test]
+    fn the_doctor_repeats_no_command_and_does_not_advise_itself() {
+        for (message, advice, command) in [
+            ("a fault", "Run `swarm node ls`", "swarm node ls"),
+            ("a fault: run `swarm node ls`", "", "swarm node ls"),
+            ("a fault", "Run `swarm leave --force` there", "swarm leave --force # on the copy"),
+            ("a fault", "Free some space", "swarm doctor"),
+            ("a fault", "Start the host", "swarm doctor # on that host"),
+        ] {
+            assert_eq!(complete_advice(message, advice, command), advice);
+        }
+    }
 }

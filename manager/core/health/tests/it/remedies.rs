@@ -138,6 +138,8 @@ fn the_action_for_a_wrong_port_replaces_that_port() {
         let command =
             format!("swarm service update --publish-rm 81 --publish-add {added} shop_web");
         assert_eq!(world.actions(11), command);
+        let finding = world.problems(&world.admin(), 11).remove(0).into_finding();
+        assert!(finding.advice.ends_with(&format!(". Command: `{command}`")), "{finding:?}");
     }
 }
 
