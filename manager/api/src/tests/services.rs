@@ -218,6 +218,9 @@ async fn an_update_takes_the_last_node_of_a_global_service_only_on_purpose() {
         if is_refused {
             assert_eq!(status, StatusCode::BAD_REQUEST, "{new}: {body}");
             assert!(message(&body).contains("no node satisfies the new placement"), "{body}");
+            let pause =
+                "a node that comes later, pause the service first, which stops all its tasks";
+            assert!(message(&body).contains(pause), "{body}");
             assert_eq!(world.stored(id).version.index, version);
         } else {
             assert_eq!(status, StatusCode::OK, "{new}: {body}");

@@ -33,8 +33,9 @@ pub enum Infeasibility {
     JobWithoutNode { job: String, reason: String },
     #[error(
         "service {service}: no node satisfies the new placement, so it would run nowhere; correct \
-         the constraints, or pause it first with `swarm service update --detach \
-         --constraint-add node.id==none {service}`"
+         the constraints. Only if they are for a node that comes later, pause the service first, \
+         which stops all its tasks: `swarm service update --detach --constraint-add node.id==none \
+         {service}`"
     )]
     GlobalWithoutNode { service: String },
     #[error(
