@@ -109,6 +109,8 @@ const HARMLESS_SEARCHES: &[(&str, &str)] = &[
     ("view.rs", "error.contains(address)"),
     // Avoids printing the name of a host twice.
     ("hosts.rs", "error.starts_with(format)"),
+    // Avoids printing the command of a problem twice.
+    ("repair.rs", "message.contains(without_comment)"),
     // Avoids printing a problem of the proxy, or the word "proxy", twice.
     ("nodes.rs", "message.trim_start_matches(PROXY_PREFIX)"),
     ("member.rs", "problem.trim_start_matches(PROXY_PREFIX)"),

@@ -86,11 +86,11 @@ fn describe_waits(specs: &[&ServiceSpec], tied: &[&ServiceSpec], node_count: usi
     lines
 }
 
-/// An adoption ties only a service that could run on several nodes, and Docker has no operator `in`.
-/// So each constraint of these two forms is the adoption's.
+/// An adoption ties only a service that could run on several nodes, and Docker has only the operators
+/// `==` and `!=`. So each constraint that names the allowed hosts is the adoption's.
 fn describe_tie(spec: &ServiceSpec) -> [String; 2] {
     let is_tie = |constraint: &&String| {
-        ["node.hostname==", "node.hostname in "].iter().any(|form| constraint.starts_with(form))
+        constraint.starts_with("node.hostname") && !constraint.contains("!=")
     };
     let placement = spec.task_template.placement.iter();
     let ties = placement.flat_map(|placement| &placement.constraints).filter(is_tie);

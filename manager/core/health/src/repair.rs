@@ -123,8 +123,12 @@ impl Remedy {
 
         match commands[..] {
             [only] if only.split(' ').all(is_plain_word) => Self::command(only),
-            _ => Self::command("swarm doctor"),
+            _ => Self::run_doctor(),
         }
+    }
+
+    pub(crate) fn run_doctor() -> Self {
+        Self::command("swarm doctor")
     }
 
     pub(crate) fn read_logs(service: &str) -> Self {
@@ -179,7 +183,7 @@ impl Remedy {
 pub(crate) fn complete_advice(message: &str, advice: &str, command: &str) -> String {
     let without_comment = command.split_once(" # ").map_or(command, |(start, _)| start);
     let is_named = message.contains(without_comment) || advice.contains(without_comment);
-    if is_named || without_comment == "swarm doctor" {
+    if is_named || without_comment == Remedy::run_doctor().command {
         return advice.to_owned();
     }
 

@@ -309,7 +309,7 @@ mod tests {
         let mount = Mount {
             kind: MountType::Bind,
             source: "/var/log".into(),
-            target: "/logs".into(),
+            target: "/data".into(),
             ..Mount::default()
         };
 

@@ -166,7 +166,7 @@ fn describe_failure(service: &Service, verdict: &ServiceProgress) -> Option<Prob
     let (title, remedy) = match verdict.cause? {
         // The finding of the node names the other program.
         ProgressCause::PortTaken => {
-            (format!("{name} does not get all its connections"), Remedy::command("swarm doctor"))
+            (format!("{name} does not get all its connections"), Remedy::run_doctor())
         }
         ProgressCause::ReloadFailed => {
             (format!("{name} has not reloaded its files"), Remedy::restart_service(name))

@@ -139,7 +139,7 @@ fn make_room(state: &State, service: &Service, filter: Option<Filter>) -> Remedy
         Some(Filter::HostPort | Filter::MaxReplicas) if is_replicated => {
             change_spec(state, service, "--replicas COUNT", Some(RepairAction::ScaleService))
         }
-        Some(Filter::DiskFull) => Remedy::command("swarm doctor"),
+        Some(Filter::DiskFull) => Remedy::run_doctor(),
         _ => Remedy::list_nodes(),
     }
 }

@@ -603,7 +603,7 @@ fn a_restore_that_meets_the_copy_of_another_replica_advises_a_new_volume() {
     let mut world = saved(World::with_nodes(2).service_with("db", 2, mount("data")));
     world.down("n2");
     let origin = world.node_id("n2");
-    let request = RestoreRequest { from: origin.short(), ..of("data") };
+    let request = RestoreRequest { from: origin.as_str(), ..of("data") };
 
     let refusal = restore(&mut world, request, "");
     let advised = restore(&mut world, RestoreRequest { beside: Some("old"), ..request }, "");
